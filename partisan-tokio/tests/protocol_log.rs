@@ -124,14 +124,47 @@ async fn scene() -> u64 {
     network.fingerprint()
 }
 
+/// A driver reuses a connection number, and acts for a process that it has not spawned.
+fn driver_mistakes() {
+    use partisan_proto::interface::ProcessAct;
+    use partisan_proto::types::{ConnectionId, Serial};
+    use partisan_proto::{Event, Incarnation, Instant, Node, NodeOptions, NodeSpec, Outbox};
+
+    let config = Config::default();
+    let spec =
+        NodeSpec::new(name("d@four"), vec![support::address("four:1")], &config.channels, vec![])
+            .unwrap();
+    let options = NodeOptions {
+        spec,
+        incarnation: Incarnation(1),
+        seed: [0; 32],
+        snapshot: None,
+        manager: None,
+    };
+    let out = &mut Outbox::default();
+    let mut node = Node::start(Instant::ZERO, options, config.into(), out).unwrap();
+
+    let accepted = Event::Accepted { connection: ConnectionId::accepted(1) };
+    let target = node.own_process().into();
+    let act =
+        ProcessAct::Monitor { number: 1, target, lane: Default::default(), tag: 0, alias: None }
+            .into();
+    for event in [accepted.clone(), accepted, Event::Process { process: Serial(9), act }] {
+        node.handle(Instant::ZERO, event, out);
+    }
+}
+
 #[test]
 fn the_log_explains_a_run_without_changing_it_or_revealing_its_data() {
     let unobserved = scene();
     tracing::subscriber::set_global_default(Recorder).unwrap();
     assert_eq!(scene(), unobserved);
+    driver_mistakes();
 
     let log = LOG.lock().unwrap();
     for (source, wanted) in [
+        ("DEBUG partisan_proto::connections", "connection ignored node=d@four"),
+        ("DEBUG partisan_proto::processes", "ignored node=d@four process=9 operation=Monitor"),
         ("TRACE partisan_proto::node", "event node=a@one kind=Received detail=Neighbor peer=b@two"),
         ("TRACE partisan_proto::node", "timer node=b@two kind=Shuffle"),
         ("TRACE partisan_proto::node", "action node=a@one kind=DeliverBroadcast peer=b@two bytes="),

@@ -437,6 +437,10 @@ pub struct Readme;
 #[doc = include_str!("../../partisan-tokio/README.md")]
 pub struct ReadmeOfTheDriver;
 
+#[cfg(doctest)]
+#[doc = include_str!("../../partisan-proto/README.md")]
+pub struct ReadmeOfTheCore;
+
 /// The examples of the manual compile and run too, with one item for each page.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/configuration.md")]

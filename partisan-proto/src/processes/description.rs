@@ -136,6 +136,12 @@ impl Description {
         self.start.as_deref()
     }
 
+    /// Whether this is a behavior, which handles system requests.
+    #[cfg(feature = "arbitrary")]
+    pub(crate) const fn is_behavior(&self) -> bool {
+        self.protocol.is_some()
+    }
+
     /// Whether this is a library process.
     #[must_use]
     pub const fn is_library(&self) -> bool {

@@ -12,6 +12,7 @@ use alloc::format;
 use alloc::rc::Rc;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::any::TypeId;
 use core::fmt;
 
 use arbitrary::{Arbitrary, Unstructured};
@@ -24,7 +25,7 @@ use super::{EndpointOptions, StartError};
 use crate::membership::Manager;
 use crate::node::NodeOptions;
 use crate::processes::Actor;
-use crate::processes::behaviour::{Protocol, ServerRef};
+use crate::processes::behaviour::{Protocol, ServerRef, SupervisorProcess};
 use crate::processes::description::{Description, Meaning, Payload};
 use crate::types::{CommandError, ConfigError, ExitReason, ProcessName};
 use crate::wire::{ControlMessage, Custom};
@@ -85,6 +86,8 @@ type Generator<T = Bytes> = fn(&mut Unstructured<'_>) -> Option<T>;
 struct Program {
     name: ProcessName,
     create: Box<dyn Fn() -> Box<dyn Actor>>,
+    /// Whether the actor is a supervisor, whose child is meant to get the typed messages.
+    is_supervised_server: bool,
     description: Description,
     message: Generator,
     call: Generator,
@@ -125,7 +128,7 @@ impl Harness {
     }
 
     /// Lets only those things happen that can happen among honest nodes, so that an application can
-    /// check its invariants. An input has other steps in this mode.
+    /// check its invariants. The same input decodes differently in this mode.
     ///
     /// - There are three nodes with two clients each. Nodes 1 and 2 join node 0.
     /// - No frame is damaged or forged, and a [server](Harness::server) gets only values of its types.
@@ -134,10 +137,10 @@ impl Harness {
     /// - An actor that cannot start fails the run with [`HarnessError::NotStarted`]. One that exits later is
     ///   spawned again after the next wait.
     /// - At the end, all nodes have their actors, and have been joined for 15 s without a fault. A node
-    ///   is restarted if nothing else brings an actor back.
+    ///   is restarted if nothing else brings an actor back. Only an actor that soon exits by itself may be missing.
     ///
-    /// A restart loses the state of a node's actors. As on any node, a server runs `terminate` at a shutdown
-    /// only if it traps exits.
+    /// A restart loses the state of a node's actors. Before half of the shutdowns, the servers are asked to stop,
+    /// so that they run `terminate` even if they do not trap exits.
     #[must_use]
     pub const fn honest(mut self) -> Self {
         self.is_honest = true;
@@ -157,8 +160,8 @@ impl Harness {
     /// Like [`Harness::actor`], for a server of protocol `P`, or for a supervisor whose child is
     /// such a server with this name. Most calls and casts are well-formed values.
     ///
-    /// A supervisor has the name itself, unless a descendant claims it while the tree starts. The nodes are
-    /// then set up a second time.
+    /// A supervisor has the name itself, unless a descendant claims it with `ChildSpec::name` in the first
+    /// five seconds. The nodes are then set up a second time.
     ///
     /// For an `#[interface]` trait, add `#[derive(Arbitrary)]` below that attribute.
     #[must_use]
@@ -173,7 +176,11 @@ impl Harness {
     {
         let cast: Generator = |data| ServerRef::<P>::write_cast(&data.arbitrary().ok()?).ok();
         let call: Generator = |data| ServerRef::<P>::write_call(&data.arbitrary().ok()?).ok();
-        self.program(name, create, Description::of_protocol::<P>(), cast, call)
+        let mut harness = self.program(name, create, Description::of_protocol::<P>(), cast, call);
+        if let Some(program) = harness.programs.last_mut() {
+            program.is_supervised_server = TypeId::of::<A>() == TypeId::of::<SupervisorProcess>();
+        }
+        harness
     }
 
     /// Changes the options of the node with this number before each start.
@@ -237,7 +244,14 @@ impl Harness {
         call: Generator,
     ) -> Self {
         let create = Box::new(move || Box::new(create()) as _);
-        self.programs.push(Program { name, create, description, message, call });
+        self.programs.push(Program {
+            name,
+            create,
+            is_supervised_server: false,
+            description,
+            message,
+            call,
+        });
         self
     }
 

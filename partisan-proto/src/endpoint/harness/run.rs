@@ -9,12 +9,12 @@ use super::step::{Client, Operation, Step};
 use super::{Harness, HarnessError, honest, hostile};
 use crate::endpoint::{EndpointEvent, Network};
 use crate::interface::{Command, Contact, Server, SpawnOptions};
-use crate::processes::behaviour::Report;
 use crate::processes::behaviour::supervisor::ChildError;
-use crate::types::{CommandError, Duration, ProcessId, Target};
+use crate::processes::behaviour::{Report, SystemRequest};
+use crate::types::{CommandError, Duration, ExitReason, ProcessId, Target};
 
 /// The maximum number of turns per wait, because actors may keep each other busy forever. Honest nodes get
-/// as many for each second.
+/// as many for each instant.
 const MAX_TURNS: usize = 200;
 /// How long the nodes may take to connect, and to quiesce at the end of a run.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
@@ -30,7 +30,11 @@ pub(super) struct Run<'a> {
     network: Network,
     /// For each program, whether it leaves its name to a descendant.
     is_unnamed: Vec<bool>,
+    /// For each program, whether its last actor handles system requests.
+    is_behavior: Vec<bool>,
     nodes: Vec<Processes>,
+    /// The pairs of a node and a program that were running before the first step.
+    lasting: Vec<(usize, usize)>,
 }
 
 /// The processes that the harness has spawned on one node.
@@ -99,12 +103,10 @@ impl<'a> Run<'a> {
             Step::ForgeCustom(node, message) => network.forge_control(node, message),
 
             Step::Crash(node) => self.restart(node)?,
-            Step::Stop(node) => {
-                network[node].stop(now);
-                while !self.network[node].is_stopped() && self.network.now() < now + STOP_TIMEOUT {
-                    self.wait(SECOND);
-                }
-                self.restart(node)?;
+            Step::Stop(node) => self.stop(node)?,
+            Step::StopServersFirst(node) => {
+                self.stop_servers(node);
+                self.stop(node)?;
             }
             Step::Join(node, other) => self.join(node, other),
             Step::Leave(node) => _ = network[node].command(now, Command::Leave),
@@ -126,7 +128,14 @@ impl<'a> Run<'a> {
     }
 
     fn connect(harness: &'a Harness, is_unnamed: Vec<bool>) -> Result<Self, HarnessError> {
-        let mut run = Self { harness, network: Network::default(), is_unnamed, nodes: Vec::new() };
+        let mut run = Self {
+            harness,
+            network: Network::default(),
+            is_unnamed,
+            is_behavior: vec![false; harness.programs.len()],
+            nodes: Vec::new(),
+            lasting: Vec::new(),
+        };
         run.network.manager = harness.manager.clone();
         let count = if harness.is_honest { honest::NODES } else { hostile::NODES };
         for node in 0..count {
@@ -167,7 +176,7 @@ impl<'a> Run<'a> {
         }
         let until = self.network.now() + span;
         while self.network.now() < until {
-            self.network.run_at_most(until.since(self.network.now()).min(SECOND), MAX_TURNS);
+            self.network.run_until(until.min(self.network.now() + SECOND), MAX_TURNS);
             // A client that never reads would apply backpressure to its servers for good.
             for (node, processes) in self.nodes.iter().enumerate() {
                 for client in &processes.clients {
@@ -175,6 +184,30 @@ impl<'a> Run<'a> {
                 }
             }
         }
+    }
+
+    /// Stops the servers as an application does before it exits. They run `terminate` even if they trap no exits.
+    fn stop_servers(&mut self, node: usize) {
+        let request = SystemRequest::Stop(ExitReason::Shutdown).write().unwrap_or_default();
+        for program in (0..self.is_behavior.len()).rev() {
+            if self.is_behavior[program] {
+                let Processes { programs, clients } = &self.nodes[node];
+                let server = Server::Process(programs[program].into());
+                let now = self.network.now();
+                _ = self.network[node]
+                    .act(now, clients[0], |cx| cx.call(server, request.clone(), None));
+                self.network.step();
+            }
+        }
+    }
+
+    fn stop(&mut self, node: usize) -> Result<(), HarnessError> {
+        let now = self.network.now();
+        self.network[node].stop(now);
+        while !self.network[node].is_stopped() && self.network.now() < now + STOP_TIMEOUT {
+            self.wait(SECOND);
+        }
+        self.restart(node)
     }
 
     fn restart(&mut self, node: usize) -> Result<(), HarnessError> {
@@ -214,12 +247,10 @@ impl<'a> Run<'a> {
     fn spawn(&mut self, node: usize, index: usize) -> Result<ProcessId, CommandError> {
         let now = self.network.now();
         let program = &self.harness.programs[index];
+        let actor = (program.create)();
+        self.is_behavior[index] = self.harness.is_honest && actor.describe().is_behavior();
         let name = (!self.is_unnamed[index]).then(|| program.name.clone());
-        self.network[node].spawn_boxed(
-            now,
-            (program.create)(),
-            SpawnOptions { name, ..SpawnOptions::default() },
-        )
+        self.network[node].spawn_boxed(now, actor, SpawnOptions { name, ..SpawnOptions::default() })
     }
 
     fn attach_client(&mut self, node: usize) -> Result<ProcessId, CommandError> {

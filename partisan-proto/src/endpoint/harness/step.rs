@@ -34,6 +34,7 @@ pub(super) enum Step<'a> {
 
     Crash(usize),
     Stop(usize),
+    StopServersFirst(usize),
     Join(usize, usize),
     Leave(usize),
     Remove(usize, usize),
@@ -95,6 +96,9 @@ impl fmt::Display for Step<'_> {
 
             Self::Crash(node) => write!(f, "node {node} crashes and restarts"),
             Self::Stop(node) => write!(f, "node {node} shuts down gracefully and restarts"),
+            Self::StopServersFirst(node) => {
+                write!(f, "node {node} stops its servers, shuts down and restarts")
+            }
             Self::Join(node, other) => write!(f, "node {node} joins node {other}"),
             Self::Leave(node) => write!(f, "node {node} leaves the cluster"),
             Self::Remove(node, other) => write!(f, "node {node} removes node {other}"),

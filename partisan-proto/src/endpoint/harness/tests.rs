@@ -165,6 +165,22 @@ fn a_failed_start_is_an_error_only_among_honest_nodes() {
 }
 
 #[test]
+fn a_forgotten_name_is_an_error_but_an_actor_may_finish_its_job() {
+    let error = Witness::default().supervised(&["other"]).honest().run(&[]).unwrap_err();
+    assert!(error.to_string().contains("ChildSpec::name"), "{error}");
+
+    #[derive(Debug)]
+    struct Job;
+    impl Actor for Job {
+        fn start(&mut self, cx: &mut ActorContext<'_>) {
+            cx.end(ExitReason::Normal);
+        }
+        fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
+    }
+    assert!(Harness::new().honest().actor(name("job"), || Job).run(&[]).is_ok());
+}
+
+#[test]
 fn honest_nodes_meet_each_kind_of_fault_and_end_joined_with_their_servers() {
     let witness = Witness::default();
     let server = witness.clone();

@@ -4,6 +4,7 @@
 use alloc::vec::Vec;
 
 use super::{EndpointEvent, Network, Socket, SocketId};
+use crate::types::Instant;
 use crate::wire::{ControlMessage, Frame, encode};
 
 impl Network {
@@ -17,6 +18,19 @@ impl Network {
     /// The events that [`Network::events`] will return, as of the last turn.
     pub(crate) fn peek_events(&self, index: usize) -> &[EndpointEvent] {
         &self.machines[index].events
+    }
+
+    /// Like [`Network::run_at_most`], but counts the turns anew whenever the clock advances.
+    pub(crate) fn run_until(&mut self, until: Instant, turns: usize) {
+        let mut turns_left = turns;
+        while turns_left > 0 {
+            let before = self.now;
+            if !self.advance(until) {
+                break;
+            }
+            turns_left = if self.now > before { turns } else { turns_left - 1 };
+        }
+        self.now = until;
     }
 
     /// Pauses all present and future connections of an endpoint, in both directions.

@@ -154,11 +154,8 @@ impl Network {
     pub(super) fn run_at_most(&mut self, span: Duration, turns: usize) {
         let until = self.now + span;
         for _ in 0..turns {
-            // When no endpoint has work, advance the clock to the next timer.
-            if !self.step() {
-                let wakes = self.machines.iter().filter_map(|machine| machine.endpoint.wake_at());
-                let Some(at) = wakes.min().filter(|at| *at <= until) else { break };
-                self.now = self.now.max(at);
+            if !self.advance(until) {
+                break;
             }
         }
         self.now = until;
@@ -180,6 +177,16 @@ impl Network {
             has_worked |= is_due;
         }
         has_worked
+    }
+
+    /// Runs one turn, or else advances the clock to the next timer. Returns `false` if none is due by `until`.
+    fn advance(&mut self, until: Instant) -> bool {
+        if !self.step() {
+            let wakes = self.machines.iter().filter_map(|machine| machine.endpoint.wake_at());
+            let Some(at) = wakes.min().filter(|at| *at <= until) else { return false };
+            self.now = self.now.max(at);
+        }
+        true
     }
 
     fn start_endpoint(&self, options: EndpointOptions) -> Result<Endpoint, StartError> {

@@ -49,7 +49,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///
 /// A supervised process outlives the linked processes that it has spawned. It may be waiting for
 /// one while it holds a lock, so it is killed a fifth of the grace period before the deadline of
-/// the handlers, if any still runs, or else of the processes.
+/// the handlers, if any still runs, or else of the processes. It is killed at once if a handler of
+/// its own has outlasted the first phase.
 ///
 /// The driver first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping). It
 /// reports each exit with [`Stop::on_ended`] and [`Stop::on_unfinished_handler`], calls
@@ -83,6 +84,8 @@ pub struct Stop {
     /// The spared parents that are still to be killed. They were listed at `spared_listed_at`.
     spared: Vec<Serial>,
     spared_listed_at: Instant,
+    /// When the handlers were last searched for those of spared parents.
+    handlers_searched_at: Instant,
     /// How many handlers did not finish, and are not reported yet.
     cut_handlers: usize,
     /// While functions or such handlers are in flight: when to check them again.
@@ -142,6 +145,7 @@ impl Stop {
             postponed: None,
             spared: Vec::new(),
             spared_listed_at: now,
+            handlers_searched_at: now,
             cut_handlers: 0,
             next_poll: None,
             next_supervised_kill: None,
@@ -288,6 +292,12 @@ impl Stop {
 
         let is_running =
             |(process, handler): &(Serial, u64)| handler_of(*process) == Some(*handler);
+        if self.phase == Phase::Processes && now >= self.handlers_searched_at + POLL_INTERVAL {
+            let stuck =
+                self.handlers.iter().flatten().filter(|it| is_spared(it.0) && is_running(it));
+            self.spared.extend(stuck.map(|(process, _)| *process));
+            self.handlers_searched_at = now;
+        }
         if now >= self.handlers_end_at && self.postponed.is_none() {
             self.handlers.iter_mut().for_each(|handlers| handlers.retain(is_running));
             self.postponed = Some(self.take_postponable(traps_exits));

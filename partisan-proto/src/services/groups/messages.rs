@@ -154,12 +154,6 @@ pub(super) fn hub_name(node: NodeId) -> Place {
     name(&format!("{OFFERS_PREFIX}{node}{HUB_SUFFIX}"))
 }
 
-/// Whether a place looks like a [`hub_name`].
-pub(super) fn is_hub_name(place: &Place) -> bool {
-    let Place::Name(name) = place else { return false };
-    name.as_str().starts_with(OFFERS_PREFIX) && name.as_str().ends_with(HUB_SUFFIX)
-}
-
 /// Announces a router of keyed servers. It has a prefix that released servers already reserve.
 pub(super) fn router_name(router: ProcessId) -> Place {
     name(&format!("{OFFERS_PREFIX}{}.{}{ROUTER_SUFFIX}", router.node, router.serial.0))

@@ -1,7 +1,7 @@
 //! The roll call: finds the nodes whose death nobody has witnessed.
 //!
 //! Only the neighbors of a node see it die, so its death goes unnoticed if they go with it. After several
-//! departures, the servers therefore find out which nodes still have a witness. For a few seconds, each
+//! departures, or the revival of a dead node, the servers therefore find out which nodes still have a witness. For a few seconds, each
 //! names itself and its peers as *present*, and passes on the names that it hears, in batches. That costs
 //! four bytes per node and link, whereas a challenge costs two broadcasts.
 //!
@@ -10,15 +10,14 @@
 //! - Each message says how many ticks are left, so calls that overlap merge, and every call ends.
 //! - Bulk data can delay both a name and a refutation by any time. So each server probes its partners, and one
 //!   late answer voids the call for all. It is repeated while any node is absent.
-//! - Nodes before 0.1.9 and those without a group server take no part. Their neighbors name them, but live nodes
-//!   behind them are absent. Such a call is void if more nodes are absent than the departures can explain.
-//! - In a star only the hubs take part, and only after one of them has departed.
-//! - In a full mesh no names are sent, because each node is a witness of all others.
+//! - Nodes before 0.1.9 and those without a group server take no part. Live nodes behind them would be
+//!   absent, and nobody probes their links. So they void the call too.
+//! - In a star only the hubs take part, and only after a session between two of them has ended.
+//! - In a full mesh a server asks only one peer, because each node is a witness of all others.
 
 use alloc::vec::Vec;
 
-use super::Place;
-use super::messages::{MemberMessage, is_gossip_name, is_hub_name};
+use super::messages::{MemberMessage, is_gossip_name};
 use super::records::{Change, MAX_RECORDS};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, NodeId};
@@ -30,7 +29,7 @@ pub(super) const TICK: Duration = Duration::from_millis(250);
 const TICKS: u8 = 16;
 /// Two departures within this time prompt a roll call. It exceeds the time to notice a hang.
 const DEPARTURE_WINDOW: Duration = Duration::from_secs(15);
-/// How often a live node is suspected at most. It is absent from every call if none of its peers takes part.
+/// How often a node that refutes it is suspected at most. It is absent from every call if it is too many hops away.
 const MIN_SUSPICION_INTERVAL: Duration = Duration::from_secs(60);
 /// A link is congested if a probe takes longer than this.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,8 +41,8 @@ const CONGESTED: ShortId = [0xff; 4];
 const INCOMPLETE: ShortId = [0xfe; 4];
 /// The ticks after which a peer that has sent no names takes no part.
 const ANSWER_TICKS: u8 = 5;
-/// How many absent nodes each departure explains in an incomplete call.
-const MAX_ABSENT_PER_DEPARTURE: usize = 2;
+/// How often an incomplete call is repeated, because the silent node may only have been starting.
+const MAX_REPEATS: u8 = 2;
 /// The maximum number of names in one message.
 const MAX_NAMES: usize = 4_096;
 
@@ -55,8 +54,8 @@ pub(super) type ShortId = [u8; 4];
 pub(super) struct RollCall {
     is_hub: bool,
     last_departure: Option<(NodeId, Instant)>,
-    /// The number of related departures since the last call.
-    departures: usize,
+    /// How many calls in a row were incomplete.
+    repeats: u8,
     is_due: bool,
     call: Option<Call>,
     /// When each node was reported as absent, unless it has departed or been present since.
@@ -88,24 +87,23 @@ impl RollCall {
 
     /// Counts a departure, if the change shows one.
     pub(super) fn on_change(&mut self, now: Instant, change: &Change) {
-        let Change { place: place @ Place::Name(_), process, joined: false } = change else {
-            return;
-        };
-        self.is_due |= self.is_hub && is_hub_name(place);
-        if is_gossip_name(place) {
+        let Change { place, process, joined } = change;
+        if !joined && is_gossip_name(place) {
             self.reported.remove(&process.node);
             let previous = self.last_departure.replace((process.node, now));
             let is_related = |(node, at)| node != process.node && now.since(at) <= DEPARTURE_WINDOW;
-            let is_related = previous.is_some_and(is_related);
-            self.departures = if is_related { self.departures + 1 } else { 1 };
-            self.is_due |= !self.is_hub && is_related;
+            self.is_due |= !self.is_hub && previous.is_some_and(is_related);
         }
+    }
+
+    /// Notes that this hub has lost its session with another server, whose clients may have no other witness.
+    pub(super) const fn on_server_down(&mut self) {
+        self.is_due = true;
     }
 
     /// Notes that a higher heartbeat has revived a node. It may be from before the node's death, and have been
     /// held up by a partition.
     pub(super) const fn on_revival(&mut self) {
-        self.departures += 1;
         self.is_due |= !self.is_hub;
     }
 
@@ -142,6 +140,11 @@ impl RollCall {
             call.answered.insert(from);
             call.add(names.into_iter());
         }
+    }
+
+    /// The peers that have sent names in this call.
+    pub(super) fn callers(&self) -> impl Iterator<Item = NodeId> {
+        self.call.iter().flat_map(|call| call.answered.iter().copied())
     }
 
     /// Checks the probes before a tick. Returns the partners that need one.
@@ -199,24 +202,22 @@ impl RollCall {
         messages
     }
 
-    /// Ends the call after its last tick, and returns the absent nodes. Under a partial view a call without any
-    /// answer shows nothing, because the neighbors may be too old.
-    pub(super) fn finish(&mut self, now: Instant, is_mesh: bool) -> Vec<NodeId> {
+    /// Ends the call after its last tick, and returns the absent nodes. A void call returns none.
+    pub(super) fn finish(&mut self, now: Instant) -> Vec<NodeId> {
         let Some(call) = self.call.take_if(|call| call.ticks_left == 0) else { return Vec::new() };
         let is_absent = |node: &NodeId| !call.present.contains(&short_id(*node));
         self.reported.retain(|node, at| is_absent(node) && now.since(*at) < MIN_SUSPICION_INTERVAL);
         let mut absent = call.expected;
         absent.retain(|node| is_absent(node) && !self.reported.contains_key(node));
 
-        if call.present.contains(&CONGESTED) {
-            self.is_due |= !absent.is_empty();
-            return Vec::new();
-        }
-
-        let max_absent = MAX_ABSENT_PER_DEPARTURE * core::mem::take(&mut self.departures);
-        let is_implausible = call.present.contains(&INCOMPLETE) && absent.len() > max_absent;
-        let is_unanswered = call.answered.is_empty() && !self.is_hub && !is_mesh;
-        if is_implausible || is_unanswered {
+        let is_congested = call.present.contains(&CONGESTED);
+        let is_incomplete =
+            call.present.contains(&INCOMPLETE) || (call.answered.is_empty() && !self.is_hub);
+        let is_repeated =
+            !absent.is_empty() && (is_congested || (is_incomplete && self.repeats < MAX_REPEATS));
+        self.repeats = if is_repeated && !is_congested { self.repeats + 1 } else { 0 };
+        self.is_due |= is_repeated;
+        if is_congested || is_incomplete {
             return Vec::new();
         }
         self.reported.extend(absent.iter().map(|node| (*node, now)));

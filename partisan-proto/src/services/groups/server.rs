@@ -507,12 +507,14 @@ impl GroupServer {
 
     fn watch(&mut self, cx: &mut ActorContext<'_>, group: &ProcessName, process: ProcessId) {
         self.local(cx, process).watches.insert(group.clone());
+        self.watchers.catch_up(cx, &(group.clone(), process.serial));
         self.watchers.log.add_reader((group.clone(), process.serial));
     }
 
     fn unwatch(&mut self, cx: &mut ActorContext<'_>, group: ProcessName, process: ProcessId) {
         if let Some(local) = self.local.get_mut(&process.serial) {
             local.watches.remove(&group);
+            self.watchers.catch_up(cx, &(group.clone(), process.serial));
             self.watchers.log.remove_reader(&(group, process.serial));
             self.release(cx, process.serial);
         }

@@ -185,7 +185,9 @@ impl GroupServer {
         reason: CloseReason,
     ) {
         let settles_at = self.connected.remove(&node);
-        self.digests.servers.remove(&node);
+        if self.digests.servers.remove(&node) {
+            self.roll_call.on_server_down();
+        }
         self.roll_call.end_probe(node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);
@@ -301,20 +303,24 @@ impl GroupServer {
         });
         let mut partners = peers.clone();
         partners.retain(|node| self.records.state(*node).is_some());
+        if !self.is_partial {
+            partners = Vec::from_iter(self.roll_call.callers().filter(|it| partners.contains(it)));
+            if partners.is_empty() {
+                partners.extend(next_in_turn(me, None, self.neighbors(cx.now())));
+            }
+            peers.clone_from(&partners);
+        }
 
         // Servers of all releases answer this request.
         for partner in self.roll_call.probe(cx.now(), &partners) {
             self.request_records(cx, partner, &[]);
         }
-        match self.is_partial {
-            true => self.roll_call.expect_names(&peers),
-            false => partners.clear(),
-        }
+        self.roll_call.expect_names(&peers);
         let witnessed = self.connected.keys().copied().chain([me]);
         for (partner, message) in self.roll_call.tick(witnessed, &partners) {
             Self::send(cx, partner, message.write());
         }
-        for node in self.roll_call.finish(cx.now(), !self.is_partial) {
+        for node in self.roll_call.finish(cx.now()) {
             self.suspect_indirectly(cx, node, Cause::NoWitness, Duration::ZERO);
         }
     }

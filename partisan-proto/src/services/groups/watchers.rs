@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::change_log::{ChangeLog, MAX_PER_STEP};
+use super::change_log::{ChangeLog, MAX_PER_STEP, Reader};
 use super::{GROUP_NAMES, GroupChange};
 use crate::processes::ActorContext;
 use crate::types::{ProcessId, ProcessName};
@@ -36,14 +36,19 @@ impl Watchers {
         self.sent = 0;
     }
 
+    /// Sends one watcher all that it has not been told.
+    pub(super) fn catch_up(&mut self, cx: &mut ActorContext<'_>, watcher @ (_, serial): &Reader) {
+        let target = ProcessId { serial: *serial, ..cx.me() }.into();
+        let changes = self.log.read(watcher);
+        self.sent += changes.len().max(1);
+        changes.for_each(|change| cx.send(&target, change.clone()));
+    }
+
     fn send(&mut self, cx: &mut ActorContext<'_>) {
         while self.sent < MAX_PER_STEP
-            && let Some(watcher @ (_, serial)) = self.log.next_turn()
+            && let Some(watcher) = self.log.next_turn()
         {
-            let target = ProcessId { serial, ..cx.me() }.into();
-            let changes = self.log.read(&watcher);
-            self.sent += changes.len().max(1);
-            changes.for_each(|change| cx.send(&target, change.clone()));
+            self.catch_up(cx, &watcher);
         }
     }
 }

@@ -684,13 +684,18 @@ impl Requests {
             let is_waiting =
                 |route: &&Route| route.keys.get(key).is_some_and(|it| it.entries.contains(id));
             let route = self.routes.get(&shard).filter(is_waiting);
-            let is_stalled = match route {
-                Some(route) => route.cause_of_wait(now, key).is_some(),
-                None => now.since(call.arrived_at) >= MAX_SILENCE,
+            let cause = route.and_then(|route| route.cause_of_wait(now, key));
+            let is_reserved = call.pool == Pool::Reserve;
+            let is_stalled = match cause {
+                Some(KeyedError::Starting | KeyedError::Stopping) => false,
+                Some(_) => true,
+                None => is_reserved && route.is_none() && now.since(call.arrived_at) >= MAX_SILENCE,
             };
             self.stalled.extend(is_stalled.then_some(shard));
+
             // A call that has been forwarded may run, so it cannot be refused.
-            if call.pool == Pool::Reserve && route.is_some() && self.stalled.contains(&shard) {
+            if is_reserved && route.is_some() && (cause.is_some() || self.stalled.contains(&shard))
+            {
                 refused.push(*id);
             }
         }

@@ -7,18 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::ProcessId;
+use partisan_proto::Signal;
 use partisan_proto::processes::client;
-use partisan_proto::processes::groups::MemberChange;
+use partisan_proto::processes::groups::{GroupServer, MemberChange};
 use partisan_proto::types::ordered::OrderedSet;
 use tokio::sync::{oneshot, watch};
 use tokio::task::coop;
 
 use super::{Group, GroupError, LARGE_GROUP};
 use crate::driver::services::{MemberList, NewFollower, NewFollowers};
-use crate::{Process, RequestError, ServerStartError};
+use crate::{Input, Process, RequestError, ServerStartError};
 
 /// The delay after an update, for each member and each follower.
 const UPDATE_DELAY: Duration = Duration::from_nanos(500);
+/// More than the size of any change, with its member's value.
+const MAX_CHANGE_BYTES: usize = 8 << 10;
 
 impl Group {
     /// Returns a watch channel with the group's current processes, sorted by identifier. All such
@@ -29,8 +32,8 @@ impl Group {
     /// many followers.
     ///
     /// Call this once per task, because clones of one receiver wake in random order, which makes
-    /// simulations nondeterministic. Clone the list out of the channel before you work on it, because a
-    /// borrow blocks the updates of all followers.
+    /// simulations nondeterministic. Clone the list out of the channel at once, and never hold its
+    /// borrow across an `.await`, because that blocks the updates of all followers.
     ///
     /// ```
     /// # async fn doc(group: partisan_tokio::Group) -> Result<(), Box<dyn std::error::Error>> {
@@ -72,6 +75,8 @@ struct SharedList {
     /// The members as the followers have them, or `None` after a change.
     list: Option<MemberList>,
     followers: Vec<watch::Sender<MemberList>>,
+    /// Whether the group server has exited. Its successor would not report that these members have left.
+    is_orphaned: bool,
 }
 
 impl SharedList {
@@ -81,8 +86,15 @@ impl SharedList {
         mut queue: NewFollowers,
         begin: oneshot::Sender<Result<(), GroupError>>,
     ) {
-        let mut this =
-            Self { process, group, members: OrderedSet::new(), list: None, followers: Vec::new() };
+        let mut this = Self {
+            process,
+            group,
+            members: OrderedSet::new(),
+            list: None,
+            followers: Vec::new(),
+            is_orphaned: false,
+        };
+        this.process.monitor(GroupServer::on(this.process.id().node).target().clone()).await;
         if let Err(error) = this.catch_up().await {
             return drop(begin.send(Err(error)));
         }
@@ -94,11 +106,11 @@ impl SharedList {
             this.update(first.take().into_iter().chain(queued).collect()).await;
 
             while this.followers.pop_if(|follower| follower.is_closed()).is_some() {}
-            let Some(last) = this.followers.last() else { return };
+            let Some(last) = this.followers.last().filter(|_| !this.is_orphaned) else { return };
             tokio::select! {
                 biased;
                 input = this.process.receive() => match input {
-                    Some(input) => this.on_message(input.payload()),
+                    Some(input) => this.on_input(&input),
                     None => return,
                 },
                 follower = queue.receiver.recv() => first = follower,
@@ -112,6 +124,9 @@ impl SharedList {
         // If the group server does not answer, the last list is the best that this node has.
         if new.is_empty() || self.catch_up().await.is_err() {
             self.drain_mailbox();
+        }
+        if self.is_orphaned {
+            return;
         }
 
         let has_changed = self.list.is_none();
@@ -139,26 +154,28 @@ impl SharedList {
     /// Applies all changes up to now. For each request, the server delivers as many as fit into the mailbox.
     async fn catch_up(&mut self) -> Result<(), GroupError> {
         self.drain_mailbox();
+        let limits = &self.process.node().driver.limits;
+        let capacity = limits.mailbox_messages.min(limits.mailbox_bytes / MAX_CHANGE_BYTES).max(1);
         let before = self.members.len();
         let mut total = 0;
         loop {
             self.process.node().call_groups(self.group.changes().feed(self.process.id())).await?;
             let count = self.drain_mailbox();
             total += count;
-            // Each member has at most two pending changes, so the excess is from a group that never rests.
-            if count == 0 || total > before + 2 * self.members.len() {
+            // Each member has at most two pending changes, so the excess is from continuous churn.
+            if count < capacity || total > before + 2 * self.members.len() {
                 return Ok(());
             }
         }
     }
 
     fn drain_mailbox(&mut self) -> usize {
-        iter::from_fn(|| self.process.try_receive().map(|input| self.on_message(input.payload())))
-            .count()
+        iter::from_fn(|| self.process.try_receive().map(|input| self.on_input(&input))).count()
     }
 
-    fn on_message(&mut self, payload: Option<&bytes::Bytes>) {
-        let has_changed = match payload.and_then(|payload| MemberChange::read(payload)) {
+    fn on_input(&mut self, input: &Input) {
+        self.is_orphaned |= matches!(input, Input::Signal(Signal::Down { .. }));
+        let has_changed = match input.payload().and_then(|payload| MemberChange::read(payload)) {
             Some((_, MemberChange::Joined(process, _))) => self.members.insert(process),
             Some((_, MemberChange::Left(process))) => self.members.remove(&process),
             _ => false,

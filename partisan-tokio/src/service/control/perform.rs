@@ -291,8 +291,11 @@ async fn remove(node: &Node, name: &str) -> Result<String, String> {
 async fn removable_non_member(node: &Node, text: &str) -> Result<NodeName, String> {
     let roster = node.roster().await.map_err(|error| error.to_string())?;
     let members = node.members();
-    let members = members.iter().map(|member| member.spec.name());
-    let name = find_name(members.chain(roster.iter().map(RosterEntry::name)), text)?;
+    let mut names = Vec::from_iter(members.iter().map(|member| member.spec.name()));
+    names.extend(roster.iter().map(RosterEntry::name));
+    names.sort_unstable();
+    names.dedup();
+    let name = find_name(names.into_iter(), text)?;
     match node.config().manager {
         ManagerConfig::HyParView(_) => Ok(name),
         _ => Err(format!(

@@ -221,8 +221,12 @@ pub(super) fn stuck_without_helper(_: [NodeId; 3], log: &Log) -> Case {
 
 /// Like [`stuck_without_helper`], for a sibling whose handler is already waiting.
 pub(super) fn blocked_without_helper(_: [NodeId; 3], log: &Log) -> Case {
-    let handler =
-        vec![Step::Sleep(MOMENT), say("ready"), Step::Call("database".into()), Step::Sleep(MOMENT)];
+    let handler = vec![
+        Step::Sleep(MOMENT),
+        say("ready"),
+        Step::Call("database".into()),
+        Step::Sleep(40 * MOMENT),
+    ];
     let supervisor = Supervisor::new(Strategy::OneForOne)
         .child(Worker::child(log, "database", vec![Step::SpawnLink, Step::Sleep(HOUR)], vec![]))
         .child(Worker::child(log, "store", handler, vec![say("saved")]));

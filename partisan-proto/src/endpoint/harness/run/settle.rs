@@ -3,6 +3,7 @@
 use super::{Run, SECOND};
 use crate::endpoint::EndpointEvent;
 use crate::endpoint::harness::HarnessError;
+use crate::endpoint::harness::honest::NODES;
 use crate::types::{Duration, ExitReason};
 
 /// How long the nodes run undisturbed. It exceeds the default timeouts of calls and of failure detection.
@@ -11,12 +12,19 @@ pub(super) const QUIET_TIME: Duration = Duration::from_secs(15);
 const MAX_REPAIRS: usize = 20;
 
 impl Run<'_> {
-    pub(super) fn check_start(&self) -> Result<(), HarnessError> {
-        // A server may have exited normally because it was idle.
-        let has_failed = |&(node, program): &_| {
-            self.exit_reason(node, program).is_some_and(|it| !it.is_normal())
-        };
-        match self.servers().find(has_failed) {
+    pub(super) fn check_start(&mut self) -> Result<(), HarnessError> {
+        self.lasting = self.servers().filter(|server| !self.is_missing(*server)).collect();
+        let mut programs = self
+            .lasting
+            .iter()
+            .filter(|(_, it)| !self.is_unnamed[*it])
+            .map(|(_, it)| &self.harness.programs[*it]);
+        if let Some(program) = programs.find(|program| program.is_supervised_server) {
+            let reason = ExitReason::from_text("no child has this name; set `ChildSpec::name`");
+            return Err(HarnessError::NotStarted { name: program.name.clone(), reason });
+        }
+
+        match self.servers().find(|server| self.has_failed(*server)) {
             Some(server) => Err(self.not_started(server)),
             None if self.is_joined() => Ok(()),
             None => Err(HarnessError::NotConnected),
@@ -25,7 +33,8 @@ impl Run<'_> {
 
     /// Repairs the cluster until it has stayed joined for [`QUIET_TIME`], and has all its servers.
     pub(super) fn settle(&mut self) -> Result<(), HarnessError> {
-        for repair in 1..=MAX_REPAIRS {
+        let mut has_restarted = [false; NODES];
+        for _ in 0..MAX_REPAIRS {
             let was_joined = self.is_joined();
             if !was_joined {
                 (1..self.nodes.len()).for_each(|node| self.join(node, 0));
@@ -35,10 +44,19 @@ impl Run<'_> {
                 self.wait(span);
             }
 
-            match self.servers().find(|server| self.is_missing(*server)) {
-                Some(server) if repair == MAX_REPAIRS => return Err(self.not_started(server)),
+            // A server that ends by itself after a restart too is only idle.
+            let needs_repair = |server @ (node, _): (usize, usize)| {
+                self.is_missing(server) && (!has_restarted[node] || self.has_failed(server))
+            };
+            match self.lasting.iter().copied().find(|server| needs_repair(*server)) {
+                Some(server @ (node, _)) if has_restarted[node] => {
+                    return Err(self.not_started(server));
+                }
                 // Its supervisor does not restart it, or what it has left behind keeps it from starting.
-                Some((node, _)) => self.restart(node)?,
+                Some((node, _)) => {
+                    has_restarted[node] = true;
+                    self.restart(node)?;
+                }
                 None if was_joined && self.is_joined() => return Ok(()),
                 None => {}
             }
@@ -75,6 +93,10 @@ impl Run<'_> {
         let is_mesh = self.harness.manager.is_none()
             && self.network[0].node().config().manager.is_full_mesh();
         sessions.count() >= 2 + usize::from(is_mesh)
+    }
+
+    fn has_failed(&self, (node, program): (usize, usize)) -> bool {
+        self.exit_reason(node, program).is_some_and(|reason| !reason.is_normal())
     }
 
     fn exit_reason(&self, node: usize, program: usize) -> Option<&ExitReason> {

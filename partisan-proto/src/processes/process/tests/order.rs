@@ -98,3 +98,29 @@ fn signals_that_have_arrived_are_not_handled_again() {
     net.run_for(Duration::from_secs(30));
     assert_eq!(arrived(&mut net), many.into_iter().map(why).collect::<Vec<_>>());
 }
+
+#[test]
+fn a_cast_with_the_hosts_ticket_waits_for_a_connecting_member_without_a_named_sender() {
+    use crate::connections::tests::net::spec;
+    use crate::processes::behaviour::{Messages, ServerRef};
+
+    let config = Config::default();
+    let mut net = Net::with(1, &config);
+    net.add(&config, 1, TestManager::keeping(spec(0, &config)));
+    assert!(net.node(1).routes().is_connecting(node_id(0)));
+
+    let payload = ServerRef::<Messages<(), (), u8>>::write_cast(&7).unwrap();
+    let cast = crate::Send {
+        to: node_id(0),
+        channel: ChannelId::DEFAULT,
+        key: None,
+        destination: Default::default(),
+        relay: false,
+        payload,
+    };
+    let ticket = crate::node::process_host::HOST_TICKET;
+    net.command(1, Command::Send(cast.clone()));
+    net.handle(1, Event::Command { ticket, command: Command::Send(cast) });
+    net.settle();
+    assert_eq!(net.deliveries.len(), 1, "an ordinary command is refused");
+}

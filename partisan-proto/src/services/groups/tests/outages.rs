@@ -1,6 +1,6 @@
 //! Roll calls, and the verdicts of a node that was cut off.
 
-use super::super::messages::{MemberMessage, gossip_name, hub_name};
+use super::super::messages::{MemberMessage, gossip_name};
 use super::super::records::{MAX_RECORDS, farewell, unconfirmed};
 use super::super::roll_call::RollCall;
 use super::*;
@@ -9,8 +9,8 @@ fn node(number: u64) -> NodeId {
     NodeId::from_u64(number)
 }
 
-fn departure(place: fn(NodeId) -> Place, number: u64) -> Change {
-    Change { place: place(node(number)), process: process(number, 1), joined: false }
+fn departure(number: u64) -> Change {
+    Change { place: gossip_name(node(number)), process: process(number, 1), joined: false }
 }
 
 /// Runs an open call to its end, as node 1 with the partner 2. Returns how many names it has sent, and who
@@ -24,7 +24,7 @@ fn complete(call: &mut RollCall, now: Instant) -> (usize, Vec<NodeId>) {
             let MemberMessage::Present { names, .. } = message else { panic!("{message:?}") };
             count += names.len();
         }
-        absent = call.finish(now, false);
+        absent = call.finish(now);
     }
     (count, absent)
 }
@@ -33,7 +33,7 @@ fn complete(call: &mut RollCall, now: Instant) -> (usize, Vec<NodeId>) {
 fn two_departures_in_a_short_time_prompt_a_roll_call() {
     let mut call = RollCall::default();
     for (seconds, number, is_due) in [(0, 5, false), (1, 5, false), (17, 6, false), (30, 7, true)] {
-        call.on_change(at(seconds), &departure(gossip_name, number));
+        call.on_change(at(seconds), &departure(number));
         assert_eq!(call.is_due(), is_due);
     }
     call.begin(vec![]);
@@ -41,15 +41,16 @@ fn two_departures_in_a_short_time_prompt_a_roll_call() {
 }
 
 #[test]
-fn a_hub_calls_the_roll_only_after_another_hub_has_departed() {
+fn a_hub_calls_the_roll_only_after_it_has_lost_another_server() {
     let mut call = RollCall::default();
     call.become_hub();
-    (5..9).for_each(|client| call.on_change(at(0), &departure(gossip_name, client)));
+    (5..9).for_each(|client| call.on_change(at(0), &departure(client)));
     call.on_revival();
     assert!(!call.is_due());
 
-    call.on_change(at(0), &departure(hub_name, 9));
-    call.begin(vec![node(4)]);
+    call.on_server_down();
+    assert!(call.is_due());
+    call.on_names(node(2), 15, vec![], vec![node(4)]);
     assert_eq!(complete(&mut call, at(0)).1, [node(4)]);
 }
 
@@ -126,13 +127,12 @@ fn a_challenge_extends_only_an_unconfirmed_verdict() {
 }
 
 #[test]
-fn an_incomplete_roll_call_reports_only_as_many_nodes_as_departures_explain() {
-    for (answering, absent, reported) in [(2, 50, 50), (3, 4, 4), (3, 5, 0)] {
-        let mut call = RollCall::default();
-        (5..7).for_each(|number| call.on_change(at(0), &departure(gossip_name, number)));
-        call.on_names(node(answering), 15, vec![], (10..).map(node).take(absent).collect());
-        assert_eq!(complete(&mut call, at(0)).1.len(), reported);
-        assert!(!call.is_due());
+fn a_silent_partner_voids_a_roll_call_which_is_repeated_twice() {
+    let mut call = RollCall::default();
+    for is_repeated in [true, true, false] {
+        call.on_names(node(3), 15, vec![], vec![node(4)]);
+        assert_eq!(complete(&mut call, at(0)).1, []);
+        assert_eq!(call.is_due(), is_repeated);
     }
 }
 

@@ -238,8 +238,11 @@ impl Deployment {
         let join = Vec::from_iter((0..contacts).map(|it| format!("10.0.0.{}:9000", it + 1)));
         let role = if number < SERVERS { "server" } else { "client" };
         let roster = (self.has_roster)(number);
+        // The clients of a star are behind NAT.
+        let is_hidden = self.manager == Manager::Star && number >= SERVERS;
+        let advertise = if is_hidden { "advertise = ['192.0.2.15:9000']" } else { "" };
         format!(
-            "tags = ['{role}']\njoin = {join:?}\nconfig.roster = {roster}\n[config.manager.{table}]"
+            "{advertise}\ntags = ['{role}']\njoin = {join:?}\nconfig.roster = {roster}\n[config.manager.{table}]"
         )
     }
 

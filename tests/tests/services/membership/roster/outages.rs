@@ -165,3 +165,27 @@ fn nightly_three_hundred_nodes_lose_one_and_then_half() {
         Ok(())
     });
 }
+
+#[test]
+#[ignore = "long tier"]
+fn the_clients_of_a_star_keep_their_names_when_its_servers_restart_or_die() {
+    run(async |simulation| {
+        let nodes = Deployment::start(&simulation, Manager::Star, 8, |_| true).await;
+        let holder = nodes.node(2).attach(SpawnOptions::default()).await.unwrap();
+        nodes.node(2).register_in_cluster("leader", holder.id()).await.unwrap();
+        pass(20 * SECOND).await;
+
+        [1, 6, 7].into_iter().for_each(|it| simulation.kill(id(it)));
+        pass(5 * SECOND).await;
+        simulation.kill(id(0));
+        pass(3 * SECOND).await;
+        simulation.restart(id(0));
+        for _ in 0..120 {
+            pass(ms(500)).await;
+            assert_eq!(nodes.node(3).whereis_in_cluster("leader").await, Ok(Some(holder.id())));
+        }
+        let mut departures = nodes.take_departures();
+        departures.retain(|(_, subject, _)| (2..6).contains(subject));
+        assert_eq!(departures, []);
+    });
+}
