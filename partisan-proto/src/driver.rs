@@ -63,6 +63,48 @@
 //! | announce a discovery when it creates one | peers under a partial view join more contacts than they need | [`Node::announce_discovery`](crate::Node::announce_discovery) |
 //! | report which address has answered a dial, if it resolves host names | lanes dial a name that may lead to another node | [`Node::set_dialed_address`](crate::Node::set_dialed_address) |
 //! | pass notifications and discovery results to the readiness check, if it serves health probes | an isolated node receives traffic | [`readiness`] |
+//!
+//! # Other methods that change a node
+//!
+//! | Methods of `Node` | Purpose |
+//! |---|---|
+//! | `handle_with` | Handles an event, and tells the node which mailboxes exist. |
+//! | `send_from` | Names the sender of a message. |
+//! | `on_processes_stopping` | Announces a shutdown. |
+//! | `receive_broadcasts`, `send_burst` | Process broadcasts in batches. |
+//! | `set_subscriber_state`, `set_subscriber_backlog` | Report full subscribers. |
+//! | `join_seed`, `cancel_join`, `announce_discovery`, `set_dialed_address` | Help to form a cluster. |
+//! | `encrypt`, `change_secrets`, `set_process_grace`, `enable_broadcast_batches`, `let_broadcasts_wait` | Configure the node. |
+//! | `hold_place` (hidden) | Keeps a call that waits for a session in order with other traffic. |
+//! | `take_lost_casts` (hidden) | Returns and resets the count of casts that were lost during a wait. |
+//!
+//! # What the log contains
+//!
+//! - The core's events contain no payload, secret, seed or key, and escape control characters in a
+//!   peer's text. Other targets can contain your data: the spans of `partisan::calls` add the key
+//!   to a handler's events, a crash report quotes the message, and the command prints what it
+//!   receives.
+//! - Each event has the field `node`, which the text format omits. A `peer` appears by its
+//!   identifier if this node has not met it.
+//! - Messages and calls that the tokio driver sends directly do not pass through the core, so
+//!   `trace` omits them.
+//! - Give your subscriber a maximum level of `info` when you do not debug. If any target is at
+//!   `debug`, the core does a little work per event, and caches up to 16,384 node names.
+//! - The wording and the fields may change in any release.
+//!
+//! # Components of the log
+//!
+//! A component logs under a target such as `partisan_proto::membership`.
+//!
+//! | Component | What it logs |
+//! |---|---|
+//! | `node` | events, timers and actions, at `trace` |
+//! | `connections` | sessions, failed and delayed dials, and failure detection |
+//! | `membership` | joins, and why a neighbor was chosen or dropped |
+//! | `messaging` | the links of broadcast trees |
+//! | `processes` | monitors and links that fire |
+//! | `services` | shards that move, lost leases, and nodes that groups suspect |
+//! | `driver` | everything outside the core; the targets do not begin with `partisan_proto` |
 
 #[cfg(feature = "tls")]
 #[doc(inline)]

@@ -78,8 +78,9 @@
 //!
 //! # How it works
 //!
-//! The protocol logic is in the sans-IO core, [`partisan_proto`]. This crate only moves bytes,
-//! takes locks and wakes tasks.
+//! The protocol logic is in the sans-IO core, [`partisan_proto`]. This crate moves bytes, takes
+//! locks and wakes tasks. It has only two rules of its own: it renews and expires certificates,
+//! and it keeps calls that wait for a session in order with other traffic.
 //!
 //! One task, the event loop, owns the [`partisan_proto::Node`]. It never waits for a peer.
 //! Membership, broadcasts, acknowledged messages, monitors, links and exit signals pass through it.

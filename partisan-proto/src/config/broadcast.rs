@@ -62,6 +62,9 @@ pub struct BroadcastConfig {
     /// a node of a full mesh chooses half of this number, and also uses the neighbors that chose
     /// it. So broadcasts in a large full mesh cost no more than in a partial view. Other overlays
     /// use all neighbors. At least 4. Default 16.
+    ///
+    /// A node of a large mesh also uses all neighbors if most of the chosen ones shut down together
+    /// with it.
     pub max_links: usize,
     /// The maximum number of missing messages that a node requests at a time, but at most 8,192 of one
     /// sender. A busy sender's backlog is requested whole. A quarter of this number limits the senders

@@ -26,6 +26,8 @@ pub struct CallConfig {
     /// [`Failure::Overloaded`](crate::types::Failure::Overloaded). Replies to requests that were
     /// already accepted may use twice the limit; further ones are replaced by
     /// [`Failure::AnswerTooLarge`](crate::types::Failure::AnswerTooLarge). Default 256 MiB.
+    ///
+    /// The chunks of streams are retried at the limit, and do not count against other requests.
     pub max_waiting_bytes: usize,
 }
 

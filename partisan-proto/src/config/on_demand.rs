@@ -23,6 +23,17 @@ use crate::types::ConfigError;
 /// `on_demand.timeout`, and then immediately for 1 to 4 s. Monitors fire with `NoConnection`, and
 /// `Notification::MessagesDropped` counts the lost messages. Acknowledged messages are retried
 /// until they expire, except causal ones, because later causal messages would wait behind them.
+///
+/// # At the limit of sessions
+///
+/// **At `on_demand.max_sessions`, calls are slower and can time out**, because each new session
+/// must first replace an idle one. Set the limit above the number of nodes that one node calls or
+/// is called by, and to at least 2. Publications are relayed instead.
+///
+/// # `try_send`
+///
+/// **`try_send` fails with `LaneDown` while a session opens.** So it never succeeds if your sends
+/// are further apart than `on_demand.idle`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OnDemandConfig {

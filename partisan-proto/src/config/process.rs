@@ -23,6 +23,8 @@ pub struct ProcessConfig {
     /// 16,777,216. The limit also applies to monitors between processes of this node. A further
     /// monitor reports immediately that its target is down, with the reason
     /// [`ExitReason::SystemLimit`](crate::types::ExitReason::SystemLimit). Default 524,288.
+    ///
+    /// The group and lease servers are exempt.
     pub max_monitors: usize,
     /// The maximum number of links that each peer may have to processes of this node, 1 to
     /// 16,777,216. The limit also applies to links between processes of this node. A process that
@@ -32,6 +34,8 @@ pub struct ProcessConfig {
     /// further timer exits with [`ExitReason::SystemLimit`](crate::types::ExitReason::SystemLimit),
     /// as in Erlang. So does a process that subscribes to node events when there are already
     /// `max_monitors` subscriptions. Default 1,048,576.
+    ///
+    /// The group and lease servers are exempt.
     pub max_timers: usize,
     /// The maximum number of topics with subscribers in the cluster, 100,000 to 1,000,000. Each costs every
     /// node that uses topics about 250 bytes, and one node can subscribe to 100,000. Upgrade all nodes to

@@ -25,6 +25,10 @@ const REPORT_QUIET_PERIOD: Duration = Duration::from_secs(60);
 ///
 /// A source is an IPv4 address or an IPv6 /64 network. A connection from an unknown address counts
 /// as its own source, and the first rule does not apply to it.
+///
+/// A connection is overdue after half of `handshake_timeout`, or 2 s for HTTP. The node logs a
+/// warning that names the busiest address (`Notification::TooManyPending`,
+/// `NodeEvent::TooManyHttpConnections`), and repeats it only after a quiet minute.
 #[derive(Debug)]
 pub struct Pending<K> {
     connections: Sorted<K, Entry>,

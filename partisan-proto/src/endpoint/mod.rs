@@ -85,6 +85,43 @@
 //!
 //! The driver of a `Node` can call `Node::enable_broadcast_batches` so that a burst of broadcasts
 //! travels as one batch, which `Endpoint` and `Overlay` do not do.
+//!
+//! # In a game engine
+//!
+//! An `Endpoint` is `Send` but not `Sync`, because its actors need not be `Sync`. If your engine
+//! requires `Sync`, wrap the endpoint in a `Mutex` and use `get_mut`, which takes no lock.
+//!
+//! ```
+//! use std::sync::Mutex;
+//!
+//! use partisan_proto::Instant;
+//! use partisan_proto::endpoint::Endpoint;
+//!
+//! struct Cluster(Mutex<Endpoint>); // `Send + Sync`, so it can be a resource
+//!
+//! fn network_system(cluster: &mut Cluster, now: Instant) {
+//!     let endpoint = cluster.0.get_mut().expect("no system has panicked");
+//!     while let Some(_io) = endpoint.poll_io(now) { /* perform it, without blocking */ }
+//!     while let Some(_event) = endpoint.poll_event() { /* pass it to the game */ }
+//! }
+//!
+//! fn add_resource<T: Send + Sync + 'static>() {}
+//! add_resource::<Cluster>();
+//! ```
+//!
+//! If your engine stops calling its systems, as while it loads a level or its window is hidden, run
+//! the endpoint on a thread of its own.
+//!
+//! # Differences from a tokio node
+//!
+//! - Unlike a tokio node, an endpoint that is still looking for its cluster registers a cluster
+//!   name at once. To learn the existing names first, wait for `check_ready`.
+//! - An endpoint has no `drain` method. `stop` and `retire` hand its keyed servers over.
+//!
+//! # Dropping a handle
+//!
+//! Dropping a `RequestHandle` cancels only a `hold` request, and releases its lease if that was
+//! already granted. Dropping a `Listener` ends its subscription, group memberships and leases.
 
 mod connection;
 mod discovery;

@@ -145,6 +145,51 @@
 //! With the defaults of a full mesh, repaired links are back within 5 s and one dial, or within 30
 //! s if their connections were being reset. A member that stays dead costs each peer about 13 dials
 //! a minute, until it is removed or forgotten.
+//!
+//! # Clients of a star
+//!
+//! A restarted client does not know which servers are up, so give it a `join` list, which may name
+//! them all, or remove servers that are gone.
+//!
+//! The idle traffic of a client that uses groups or topics does not grow with the cluster, provided
+//! that its servers run 0.1.5 or later and use groups or topics too. So call `Node::group` once on
+//! a server that only relays.
+//!
+//! # Failed lookups
+//!
+//! **A failed lookup is retried**, and reported as `NodeEvent::DiscoveryFailed`. It does not make a
+//! node ready. An empty contact list counts as a success, so that the first node of a cluster can
+//! become ready.
+//!
+//! # Listed nodes without discovery
+//!
+//! Under a partial view, a successor must walk the ring too. A node therefore joins each listed
+//! node on the way that has no source of contacts, such as a seed that waits to be joined, or a
+//! worker that only a coordinator lists. A new discovery first gives such nodes 2 s to begin one of
+//! their own.
+//!
+//! **Listed nodes that have a source of contacts need the same one,** because their predecessors
+//! rely on them for the rest of the ring. An empty list counts as a source. If some listed nodes
+//! have none, the others must advertise the addresses under which they are listed.
+//!
+//! # Restarts after a removal
+//!
+//! Peers order the runs of a node by its stored incarnation, or without state by its wall clock. So
+//! after a removal, do not both delete a node's state and set its clock back. If it then restarts
+//! once more, it can take the old removal for a new one, and you must join it again.
+//!
+//! # Messages and state of your own manager
+//!
+//! A custom manager uses your own serde types for its messages (`wire::Custom`, up to 60 KiB) and
+//! its stored state (`Context::store_custom`, up to 1 MiB). A message that fails to decode closes
+//! the session, so send a new variant only to peers that know it.
+//!
+//! # Sessions of voters
+//!
+//! Each node that uses leases or hosts keyed servers keeps a session with each voter, regardless of
+//! `on_demand.max_sessions`. Every voter also processes every acquisition and renewal, for up to
+//! 256 leases per kind of keyed server, so adding voters does not spread the load. Size the voters
+//! and their open file limit accordingly.
 
 pub mod client_server;
 mod commands;

@@ -77,6 +77,16 @@
 //! | Outputs | You poll a queue. | It calls your `Runtime`. | Each input returns an iterator. |
 //! | Timers | One deadline | You schedule each timer. | You schedule each timer. |
 //! | `no_std` | Yes | Yes | No |
+//!
+//! # Backpressure, names and silent links
+//!
+//! `broadcast` accepts up to one cache of messages that the neighbors have not acknowledged. It
+//! then fails with `QueueFull` until `Notification::BroadcastsWritable`. Call `set_congested` while
+//! your transport has more than about 1 MiB queued for a peer, because a whole cache may otherwise
+//! wait there, ahead of the control messages.
+//!
+//! Notifications and broadcasts identify a node by the hash of its name, which `name_of` looks up.
+//! Pings detect a silent link within ten seconds.
 
 pub(crate) mod address;
 pub(crate) mod links;

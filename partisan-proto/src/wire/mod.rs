@@ -43,10 +43,48 @@
 //! that message. So send untrusted content as a `Vec<u8>` argument of an interface, which has no
 //! such limit, rather than as `Bytes`.
 //!
-//! # Clusters with nodes before 0.1.4
+//! # Clusters with nodes before 0.1.8
 //!
 //! Nodes of all releases can form one cluster. While an old node runs, follow each table that
 //! covers its release, both here and in the manual's page "Messages and upgrades".
+//!
+//! The crates of 0.1.1 and 0.1.2 report their version as 0.1.0, so identify them by their commit.
+//!
+//! ## Nodes before 0.1.8
+//!
+//! | Area | What to do |
+//! |---|---|
+//! | Partial views | Give old listed nodes the same discovery or `join` setting as the others, because an old one that joins nobody may stay alone. So may any such node while a node of 0.1.7 has the list. |
+//! | The roster | Expect it to lack old nodes, which only pass its entries on. They list one more group, `partisan.roster.9dc4e7b1`, which a program must not join. |
+//! | Streams | Upgrade writers of 0.1.7 first if a reader relies on chunks, because they merge flushed writes. Copy to an old reader without flushing, because each flushed chunk takes a whole place in its window. |
+//!
+//! ## Nodes before 0.1.7
+//!
+//! | Area | What to do |
+//! |---|---|
+//! | Broadcasts | Upgrade the nodes with slow subscribers first, because an old one pauses all handlers of its senders until its queue has drained. |
+//! | Keyed servers | Repair a dead link before you drain or stop a host, because an old node restarts no timers across it. Expect calls from an old node to fail while its lane to the host stalls. |
+//! | Partial views | Expect old nodes to join every contact of their discovery. SCAMP views that have grown this way are stored, and shrink only as nodes are replaced. |
+//!
+//! ## Nodes before 0.1.6
+//!
+//! | Area | What to do |
+//! |---|---|
+//! | Broadcasts | Limit the rate yourself, because old nodes do not pass backpressure on. They lose broadcasts under load, and so may the nodes that get them through an old node. They report a loss only after minutes. Stop nodes one at a time, because a shutdown does not wait for an old neighbor. |
+//! | Keyed servers | Expect calls across a dead link to fail on an old node, or if only old nodes reach both ends. An old host with an unreliable network keeps taking shards, so drain it. Keep `KeyedOptions::idle` above the time that a call spends on a slow link, or the call is sent again and again. |
+//! | Self-describing messages | Do not send `Some(None)` under `tag`, `untagged` or `flatten` to a node of 0.1.5, which can decode it wrongly if the field has a `deserialize_with`. |
+//! | Sessions on demand | Keep bulk data off the `default` channel of slow links, because address lookups wait behind it on a link with an old node. |
+//! | Relayed messages | Raise `relay.window` on old nodes if you relay large bursts, because they drop a message once that many later ones have overtaken it. |
+//! | Removals | Stop a node after it has left or was removed, because discovery may bring it back if either side is old. |
+//!
+//! ## Nodes before 0.1.5
+//!
+//! | Area | What to do |
+//! |---|---|
+//! | Stars | Upgrade the servers first, because old ones can disconnect each other when about 2,000 clients lose their connections at once. Old clients do not rebalance, and the idle traffic of groups and topics grows with the star if a client or its server is old. |
+//! | Broadcast stores | Rely on anti-entropy, because an old node's own store can silently miss broadcasts if it is slow, late or failing. |
+//! | Self-describing messages and interfaces | Do not rely on `Some(None)` or `Some(())`, which old nodes treat as `None`. Do not send a longer `Vec<u8>` to an argument that is a `[u8; N]` on an old host, which truncates it. |
+//! | Keyed servers | Do not rely on a stated limit, which old hosts lack. The adaptive limit of 0.1.4 can shed healthy calls, and lose final writes if keys have stores of different speeds. |
 //!
 //! ## Nodes before 0.1.4
 //!

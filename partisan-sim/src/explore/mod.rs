@@ -18,6 +18,26 @@
 //! the explorer stores each node's input history, and represents a global state as a list of small
 //! indexes. A cluster has about a hundred times as many global states as node states. The drawback
 //! is that the checkers in [`check`](crate::check) need a `World`, so the explorer has its own.
+//!
+//! # Bounds of the command `explore`
+//!
+//! - It supports 2 to 4 nodes and up to 15 faults, and stops at about 1,000 MB of memory
+//!   (`--memory`).
+//! - By default, the faults are lost messages, crashes and restarts (`--kinds`).
+//! - With two nodes, it tries every interleaving of the senders. With more, messages arrive in the
+//!   order in which they were sent (`--order`), unless you add the fault `overtaking` to `--kinds`.
+//! - Faults occur in the first second after the cluster has formed, or from the start with
+//!   `--load join`. The cluster then has 19 fault-free seconds to recover.
+//! - The nodes' own random choices come from a single seed.
+//!
+//! # Tools for your own protocol
+//!
+//! | Task | Tool |
+//! |---|---|
+//! | Start from a similar protocol | `explore::protocols` has two- and three-phase commit, cooperative termination, Alsberg-Day replication, epidemic protocols and a replicated log. |
+//! | See which faults break those protocols | `partisan-sim explore --examples` |
+//! | Check a client history for linearizability, as a single register | `explore::linearizable` |
+//! | Print or draw a run | `Conversation`, `Conversation::picture` |
 
 mod choices;
 pub mod cluster;

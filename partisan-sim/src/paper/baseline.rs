@@ -2,6 +2,10 @@
 //! view. After failures it is the lower bound that a self-healing overlay must beat.
 //!
 //! The expected values follow from theory, so these experiments also validate the metrics.
+//!
+//! On 10,000 nodes with fixed random peers, the average shortest path must be within 1 % of the
+//! expected value, and the hops of a flood within 5 %. After 30 to 80 % of the nodes are killed,
+//! the largest component's share must be within 0.05 of its expected value.
 
 use partisan_proto::Duration;
 

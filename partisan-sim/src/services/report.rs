@@ -41,6 +41,26 @@ const FAILURE_LINE: &str = "the test fails";
 /// - a node's deliveries to its local subscribers and group members, and its broadcasts and
 ///   acknowledged messages to itself;
 /// - the chunks of streams, unless you set `PARTISAN_SIM_LIBRARY`.
+///
+/// # Events
+///
+/// | Event | Example |
+/// |---|---|
+/// | a message, a cast, a publication, a broadcast | `a@one -> b@two  publish to news: Said { number: 3 }  (arrives at 4.012)` |
+/// | a call and its reply, also within one node | `a@one  call rooms/lobby: Join("ann")`, `a@one  reply of rooms/lobby: Ok(2)` |
+/// | a call without a reply | `a@one  call buy fails: no reply within the timeout; …` |
+/// | the start and the end of a node or a keyed server; any abnormal exit of a process | `b@two  rooms/lobby starts with fence 7` |
+/// | a failed join; a dial that keeps failing, unless it is for a peer that is down | `a@one  the contact at hub:9000 cannot be reached: connection refused: …` |
+/// | a fault, including one that the test injects | `links are cut: a@one <-> b@two` |
+/// | a note | `a@one  note: ann has seat 4` |
+///
+/// # Decoding other payloads, and notes
+///
+/// | In the test | Adds |
+/// |---|---|
+/// | `simulation.decode::<T>("room")` | the type of messages, publications and broadcasts for every receiver whose name begins with `room` |
+/// | `simulation.decode_calls::<Request, Reply>("buy")` | the types of functions, and of processes that are not behaviors |
+/// | `simulation.note(text)`, `note_at(node, text)` | a note at the current time |
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Failure {

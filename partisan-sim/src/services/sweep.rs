@@ -58,6 +58,15 @@ const DIFFERENCE: &str = "two runs with this seed differ: some code takes time, 
 ///
 /// Each run has a `tracing` span with its seed, its number and its purpose, and each program one
 /// with the name of its machine.
+///
+/// # Logs
+///
+/// A seed runs several times. The first run is the `test`, and a second one is there to `compare`.
+/// After a failure, further runs `shrink` the faults and record the `report`. A filter must admit
+/// the target `partisan::simulation` of these spans, as `warn,shop=info` does. For the lines of a
+/// task from `tokio::spawn` or a `JoinSet` to name their machine, wrap it with
+/// `Instrument::in_current_span`. With `Node::trace_calls`, handlers have root spans instead, which
+/// name only their node.
 #[derive(Clone, Debug)]
 #[doc(alias = "seeds")]
 pub struct Sweep {

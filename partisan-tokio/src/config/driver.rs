@@ -16,6 +16,18 @@ use crate::io::simulated::SimulatedNetwork;
 use crate::io::tls::TlsConfig;
 
 /// The limits of the driver. They bound every queue that it has.
+///
+/// # Memory beyond these limits
+///
+/// A queued message can keep its whole read buffer alive. In the worst case, a mailbox therefore
+/// uses eight times the size of its messages and their headers.
+///
+/// Three queues have no limit in bytes, because they hold only data from your own code:
+///
+/// - Timer payloads, at most `processes.max_timers` of them.
+/// - The latest messages of monotonic channels, at most `delivery.max_places` for all healthy
+///   nodes, and as many for each node that is down.
+/// - The messages of tasks that are blocked in `send`, one per pending call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DriverConfig {
@@ -88,6 +100,15 @@ pub struct DriverConfig {
     /// Whether the node refuses to start if it has neither a secret nor a certificate authority, or
     /// if its secret is a placeholder such as `${PARTISAN_SECRET}`. In a settings file, this is the
     /// top-level key `require_secret`. Default `false`.
+    ///
+    /// | Mistake | With `require_secret` | Without it |
+    /// |---|---|---|
+    /// | No secret, and no certificate authority in use | The node does not start. | The node warns, unless it listens only on loopback. |
+    /// | The same, because `PARTISAN_SECRET` or `PARTISAN_SECRET_FILE` is empty | The node does not start. | The node logs an error, and runs without a secret. |
+    /// | The secret or the previous secret is a placeholder, such as `${PARTISAN_SECRET}`, `$(partisan secret)` or `{{ .Values.secret }}` | The node does not start. | The node logs an error, and uses that text as the secret. |
+    /// | The secret file is missing or empty. Only `previous_secret_file` may be empty. | The node does not start. | The node does not start. |
+    ///
+    /// These errors also appear on the live page and in `partisan ctl overview`.
     #[serde(skip)]
     pub require_secret: bool,
     /// Peer discovery. In a settings file, this is the top-level `[discovery]` table.

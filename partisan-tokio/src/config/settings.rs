@@ -49,6 +49,13 @@ pub struct Settings {
     /// Lanes first dial the address that opened their session, and so does the next session. So in
     /// a full mesh, a node with a wrong advertised address still works with the peers that join or
     /// discover it at its real one.
+    ///
+    /// A node that listens on `0.0.0.0` advertises the host part of its name if that resolves.
+    /// Otherwise it takes the address of the machine's only interface, or on Linux, of the one with
+    /// the default route. If that leaves several, as on a Mac with a VPN, the start fails, and the
+    /// error lists them.
+    ///
+    /// On Windows, `[::]` accepts only IPv6, so also listen on `0.0.0.0:PORT`.
     pub advertise: Vec<Address>,
     /// Tags that other nodes see.
     pub tags: Vec<Tag>,

@@ -150,6 +150,58 @@
 //! | `send_acknowledged`, `remove` | Supported | Fail with `NotInHyParView`, because Erlang's manager lacks both |
 //! | Broadcasts from other nodes | Not forwarded | Forwarded to all neighbors |
 //! | `leave` | Notifies all members | Closes all connections, and the neighbors find replacements |
+//!
+//! # Matching the channels of Erlang nodes
+//!
+//! | Erlang's `channels` | `--channels`, or `text.parse()` for `Settings::channels` |
+//! |---|---|
+//! | The default channel, `undefined` | It always exists. List it only to change its options. |
+//! | `partisan_membership`, which every Erlang node has | `partisan_membership:compressed` |
+//! | `data => #{parallelism => 2, monotonic => true, compression => 6}` | `data:2:monotonic:compressed=6` |
+//!
+//! If the Rust node is removed because its channels differ, it prints the `--channels` value that
+//! would match (`Notification::OtherChannels`).
+//!
+//! # Setting up HyParView
+//!
+//! - Relaying across several Erlang nodes requires `broadcast` to be `true` on them.
+//! - Neighbors are not stored, so a restarted node must rejoin through any member.
+//! - An Erlang node that joins **through** a Rust node must give the Rust node's exact node spec.
+//!   Otherwise it keeps the Rust node as a neighbor after that node is gone:
+//!
+//! ```erlang
+//! partisan_peer_service:join(#{
+//!     name => 'rust@127.0.0.1', listen_addrs => [#{ip => {127,0,0,1}, port => 7200}],
+//!     channels => #{undefined => #{parallelism => 1, monotonic => false, compression => false}}}).
+//! ```
+//!
+//! # The limit on monitors
+//!
+//! The node accepts 65,536 monitors from all peers (`Config::max_monitors`). Beyond that, an old
+//! monitor is evicted, and fires with the reason `system_limit`.
+//!
+//! # In a simulated network
+//!
+//! To test the node under faults in virtual time, set `Settings::network` to a `SimulatedNetwork`.
+//! Its peers must then be Rust nodes too, and connections are not encrypted.
+//!
+//! # Duplicates and missing processes
+//!
+//! The Rust node drops the duplicates of another Rust node. It delivers those that an Erlang node
+//! sends on another connection, because it cannot tell them from new messages after a restart.
+//! Erlang nodes deliver all duplicates.
+//!
+//! For a missing process, `call` fails at once with `Ended` and the reason `noproc`, which
+//! `monitor` also reports. If you turn off `Config::monitor_calls` to save messages, the call ends
+//! with `Timeout`.
+//!
+//! # Setting the keys
+//!
+//! | Erlang's `peer_auth_methods` | `Config::authentication` | `partisan erlang` |
+//! |---|---|---|
+//! | `hmac_secret` | `Authentication::secret(key)` | `--secret-file FILE` |
+//! | `gossip_keyring` | `Authentication::keyring(keys)` | One `--keyring-file FILE` per key, in keyring order |
+//! | `anonymous` as a fallback | `.or_anonymous()` | `--allow-anonymous` |
 
 mod connection;
 mod error;

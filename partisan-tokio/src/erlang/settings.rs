@@ -111,6 +111,9 @@ impl Settings {
 ///
 /// The files are reloaded every 5 seconds, and apply to new connections. With a CA, a connection is
 /// closed and redialed when the peer's certificate expires or its CA is removed.
+///
+/// An Erlang client with `verify_peer` expects the dialed address in the certificate, as in
+/// `subjectAltName=IP:10.0.0.1`. `{server_name_indication, disable}` turns that check off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsFiles {

@@ -114,6 +114,23 @@ use task::{Task, Work, stop_signal};
 /// has not run the service by the end of these steps, the process exits. After the shutdown,
 /// signals have no effect unless you set [`ServiceOptions::exit_within`]. SIGHUP reloads the
 /// settings.
+///
+/// # Reloading the settings
+///
+/// | Setting | On SIGHUP |
+/// |---|---|
+/// | `join` | The node [joins](crate::manual::membership#join) the new contacts, as at its start. |
+/// | `discovery` | Discovery restarts with the new settings. |
+/// | `control`, `http`, `http_hosts` | The node listens on the new address, or keeps the old one if that fails. |
+/// | `stop_grace`, `tags` | The new values apply. Under `client-server`, tags do not change. |
+/// | secrets | [New connections use the new secrets](crate::manual::security#change-the-secret). Adding a first secret needs a restart. |
+/// | certificates, revocation lists | They are reloaded periodically, without a signal. |
+/// | all others, including `[leases]` and `[app]` | The node logs which changed settings need a restart. |
+///
+/// # Logging without a `tracing` subscriber
+///
+/// Without a subscriber, warnings about the settings go to standard error. A `log` logger alone
+/// gets none of the core's events.
 #[derive(Debug)]
 #[must_use = "the node stops when this is dropped"]
 pub struct Service {

@@ -15,8 +15,21 @@ impl Node {
     /// Returns all of the node's metrics in the Prometheus text format.
     /// [The manual](crate::manual::operations) lists them.
     ///
-    /// Each series has the label `node`. The first 100 peers by name get their own series, and the
-    /// rest share the label `peer="all others"`.
+    /// Each series has the label `node`.
+    ///
+    /// # Limits on series
+    ///
+    /// Only 100 peers get their own series: connected peers first, and then by name. For the rest,
+    /// `peer="all others"` reports how many are connected, their longest round trip, and the sums
+    /// of the other values.
+    ///
+    /// The metrics of groups, topics, leases and keyed servers appear once the node uses them. Each
+    /// new name in the labels `receiver`, `group` and `topic` creates a series, so alert on the
+    /// sums, and use the names to find the cause.
+    ///
+    /// For `handler_calls_total` and `handler_seconds`, kinds beyond the first 100 share the value
+    /// `all others`. Above 1,000 calls a second, latency is sampled. Methods beyond the first 64 of
+    /// a kind share the value `all others`.
     pub async fn metrics_text(&self) -> String {
         let sample = Sample::take(self).await;
         let overview = self.overview().await;

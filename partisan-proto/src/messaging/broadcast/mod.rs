@@ -135,6 +135,14 @@
 //! A node forwards a broadcast only after its store has checked it. It omits that check after
 //! `question_timeout`, when more than `max_questions` broadcasts or a quarter of a cache wait,
 //! while the store is skipped, and when the node stops with what may be the last copy.
+//!
+//! # How a loss is reported
+//!
+//! | Receiver | Report |
+//! |---|---|
+//! | A subscriber | `Broadcast::Missed(count)` from `recv`. |
+//! | A process that has called `Process::subscribe` | `Signal::BroadcastsMissed` |
+//! | The node's events and log | `Notification::BroadcastsMissed`, with the sender |
 
 mod ages;
 mod burst;

@@ -138,6 +138,14 @@
 //! | The process has exited, or is missing on the sending node itself. | The send fails at once with `NoReceiver`. Later messages proceed. |
 //! | Its node restarts. | Unacknowledged messages are delivered again, even if the previous incarnation processed them. Those with a label fail with `PeerRestarted` instead. |
 //! | Its node leaves or is removed. | Unacknowledged messages fail with `PeerLeft` when the sender finds out. Later ones wait for the node to return until they expire. |
+//!
+//! # Bursts and failures of causal messages
+//!
+//! **Send long bursts on one channel, with one ordering key or none**, because the receiver buffers
+//! only `delivery.max_waiting` (1,024) early arrivals. The rest must be retransmitted.
+//!
+//! **A failed message may still be delivered, and delays other nodes' messages that depend on it**,
+//! for a little longer than `expire_after`, so they may expire too.
 
 mod ascending;
 mod causal;

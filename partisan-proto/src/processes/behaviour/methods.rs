@@ -14,6 +14,50 @@
 //! On an `impl Device`, it makes the type an [`AsyncServer`](super::AsyncServer). The manual's page
 //! `partisan_tokio::manual::interfaces` has examples and the rules for upgrades. Applications
 //! seldom name the traits of this module.
+//!
+//! # Adding `serde_bytes` to a field
+//!
+//! You can add `#[serde(with = "serde_bytes")]` to a `Vec<u8>` field in a rolling upgrade, unless
+//! the field is under serde's `tag`, `untagged` or `flatten`.
+//!
+//! # Method names in telemetry
+//!
+//! For a method `heartbeat` of the keyed servers `devices`:
+//!
+//! - The spans of a call are named `devices/heartbeat`, and have the field `method`.
+//! - The metrics `partisan_method_calls_total` and `partisan_method_seconds` have the label
+//!   `method`, for up to 64 methods per kind of server.
+//! - The simulator reports a call as `call devices/acme/7: Heartbeat { battery: 80 }`.
+//!
+//! # Incompatible versions
+//!
+//! A refused call has not run. The caller gets `Incompatible`, with a reason such as
+//! ``"`Device` has no method `reboot`"`` or ``"`Device.heartbeat.battery` is missing"``.
+//! The host logs that reason as `incompatible_call`, without argument values.
+//!
+//! If the caller cannot decode a return value, the method has already run. The call fails with
+//! `KeyedError::Decode` or `RequestError::IncompatibleReply`, which names the mismatched field.
+//!
+//! # Cycles of calls
+//!
+//! When a call between keyed servers times out, or is canceled after 100 ms or more, the caller's
+//! node logs `nested_call_timed_out` with both keys. Calls from spawned tasks are not reported.
+//!
+//! # Clients in other crates
+//!
+//! A crate that only calls keyed servers needs only the trait, and gets its handle from
+//! `Keyed::<DeviceProtocol>::client`. To share calling code with a host, convert the host's handle
+//! with `Keyed::by_messages`.
+//!
+//! If you have renamed the dependency, write `#[interface(crate = "new_name")]` on the trait and on
+//! the `impl`.
+//!
+//! # Limits of a server type
+//!
+//! - A type serves one interface; for a second one, the compiler reports conflicting
+//!   implementations of `OneInterfacePerServerType`. The trait must be at least as visible as the
+//!   type. The server may be generic, but the trait and its methods may not.
+//! - A method that takes `&self` needs a server that is `Sync`. Otherwise, take `&mut self`.
 
 use alloc::string::String;
 use core::fmt::Debug;

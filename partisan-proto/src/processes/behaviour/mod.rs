@@ -20,6 +20,27 @@
 //!
 //! - A remote call that times out leaves no state behind.
 //! - The channel is a property of the [`ServerRef`], not of the calling process.
+//!
+//! # How they are compared with OTP
+//!
+//! Tests play random scripts on Erlang/OTP and on Partisan, and require equal traces.
+//!
+//! - **State machines and servers:** a script says what each callback returns, including postponed
+//!   and inserted events, all kinds of timeouts, replies, stops and panics. Calls, casts, messages,
+//!   exit signals and system requests arrive meanwhile. The trace has each callback with its time,
+//!   and the outcome of each call.
+//! - **Supervisors:** a script sets the strategy, the intensity, automatic shutdown, and how each
+//!   child starts and stops. Children then exit, alone or together, and requests add and remove
+//!   them. The trace has each start and `terminate` with the children that are alive then, and the
+//!   supervisor's lists.
+//!
+//! Scripts have no ties between timers and no races between senders, because those have several
+//! right traces.
+//!
+//! # Broadcasts as casts
+//!
+//! To have a server handle a broadcast in `handle_cast`, encode it with `ServerRef::write_cast` and
+//! send it with `broadcast_bytes`.
 
 #[cfg(any(test, feature = "std"))]
 pub mod async_server;

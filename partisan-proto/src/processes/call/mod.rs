@@ -89,6 +89,14 @@
 //! Frames in the send queue or the socket buffers cannot be dropped. So on a slow link, expect one
 //! latency spike at the start of an overload.
 //!
+//! # Deadlines in a handler
+//!
+//! | In | Read the remaining time with | Handle late requests too, as Erlang does, with |
+//! |---|---|---|
+//! | a behavior or an actor | `cx.time_left()`; `caller.time_left(cx)` for a later answer | `cx.carry_out_late_requests()` at its start |
+//! | a `Process` | `request.time_left()` | `process.carry_out_late_requests()` |
+//! | a function on tokio | `node.time_left()` | call it without a timeout |
+//!
 //! [`CallError::NoConnection`]: crate::types::CallError::NoConnection
 
 mod backlog;

@@ -33,6 +33,18 @@
 //! - The servers of groups, topics and leases apply no backpressure. They drop their output for a
 //!   peer when 16 MiB are queued for that peer, or 256 MiB for all peers together. They then log a
 //!   warning, and repair the loss later.
+//!
+//! # Limits of buffered output
+//!
+//! | Buffered output | Effect on the actor |
+//! |---|---|
+//! | 1,024 messages, or 4 MiB | The actor stops taking messages and requests, which applies backpressure to its own senders. It still gets timers, answers and signals. |
+//! | 262,144 messages, or 256 MiB | The actor ends with `SystemLimit` when a later step adds more. The node logs an error. |
+//!
+//! # Messages that are dropped
+//!
+//! A message that is too long, or names an unknown channel or handler, is dropped with a warning.
+//! One for an unreachable node is dropped and counted in `casts_lost`.
 
 mod deaths;
 mod directory;

@@ -55,6 +55,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The driver first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping). It
 /// reports each exit with [`Stop::on_ended`] and [`Stop::on_unfinished_handler`], calls
 /// [`Stop::observe_with`], and performs the steps that [`Stop::poll`] returns.
+///
+/// A supervised actor finishes its running handler within its own `Shutdown::After`, and
+/// `Shutdown::Kill` does not wait. A process from `spawn_link` stops at the start of the Processes
+/// phase. Its supervised parent still waits for its turn, until a fifth of `process_grace` is left.
 #[derive(Debug)]
 #[doc(alias = "graceful shutdown")]
 pub struct Stop {

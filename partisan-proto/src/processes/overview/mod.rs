@@ -44,6 +44,12 @@
 //!   queries up to 100 nodes.
 //! - **An overview is cached** for 2 ms per 1,024 mailboxes, groups and topics. Taking one neither
 //!   starts a server nor waits for one.
+//!
+//! # A program without a control socket
+//!
+//! To inspect a program without a control socket, join its cluster with a temporary `partisan node`
+//! that has the same cluster name, secret and manager. That node gets no shards and does not vote.
+//! Query the program from there, and then run `ctl retire`.
 
 mod calls;
 mod concerns;

@@ -122,6 +122,18 @@
 //! if the dial fails, if an earlier one has failed, or at `max_sessions`. A disconnected node that
 //! does not reply by relay within 300 ms is skipped, and reported as unconfirmed. A canceled send
 //! may have reached only some nodes.
+//!
+//! # The roll call
+//!
+//! After two departures within 15 s, the nodes hold a *roll call*: they tell each other to whom
+//! they are connected, and suspect each node that nobody names. In a star only the servers do so,
+//! after one of them has departed. A roll call waits while bulk data delays the `default` channel
+//! of a link by more than a second.
+//!
+//! # A busy directory in a star
+//!
+//! If the directory changes several times a second, a client's hash of it seldom matches its
+//! server's. The client then compares the whole directory with both servers every 10 s.
 
 mod catch_up;
 mod change_log;

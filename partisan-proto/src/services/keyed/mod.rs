@@ -439,6 +439,12 @@ impl KeyedOptions {
     /// # Writes that hang
     ///
     /// A final write that hangs is killed, and does not block a drain.
+    ///
+    /// # Counting killed servers
+    ///
+    /// The log entry `keys_killed`, `KeyedCounts::killed` and the counter `servers_killed` tell you
+    /// how many servers outlasted the grace period. Check these counts after a drain too, because
+    /// `Node::drain` returns `Ok(true)` even if it killed servers.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace.max(Duration::from_millis(10));

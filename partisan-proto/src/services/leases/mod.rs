@@ -160,6 +160,44 @@
 //!
 //! If two nodes meet that each name themselves as the only voter, the one that started first keeps
 //! working.
+//!
+//! # Clock jumps
+//!
+//! | The time of day jumps | Effect on a holder |
+//! |---|---|
+//! | forward, past the holder's deadline (5 to 7.5 s ahead by default) | The node kills the holder. |
+//! | forward by less, or backward | `Lease::check` and keyed servers wait for the next renewal. |
+//!
+//! If a suspend stops both clocks, the node cannot detect it, and only fencing tokens protect your
+//! data.
+//!
+//! **The leases of a `single_node` service never expire**, because no other node can hold them. Its
+//! holders survive any suspend or clock step. If you move such a node to another machine, make sure
+//! that the old one stays off. The only voter of `LeaseOptions::new` has no such exemption.
+//!
+//! To test a suspend, use `SimulatedNetwork::suspend` or `ServiceFault::Suspend` in the service
+//! simulator.
+//!
+//! # When tokens depend on the clock
+//!
+//! Each voter stores its highest token in its `state_dir`, in the file `fence-<node id>`. A voter
+//! without a `state_dir` recovers the token from the others, and issues at most 1,000 tokens per
+//! second on average.
+//!
+//! In the following cases, tokens restart from the current time, which is safe only if the clock is
+//! not behind those of the earlier voters:
+//!
+//! - A majority of the voters have lost their token.
+//! - A `state_dir` was restored from a backup.
+//! - A different set of voters has issued tokens for the same database meanwhile.
+//!
+//! # How a conflict is reported
+//!
+//! The log and `Node::health` name both sides:
+//!
+//! ```text
+//! n3@h3 has the length 60s, but n0@h0 and 2 more have the length 10s; this node holds no lease until that ends. Give all nodes the same `LeaseOptions`, and change them only with `LeaseOptions::previous`
+//! ```
 
 mod backoff;
 mod bids;

@@ -192,6 +192,10 @@
 //! | A node has up to 1,048,576 subscriptions. | `TooManySubscriptions` |
 //! | A node queues up to 65,536 requests or 64 MiB of messages. The same amount again is reserved for topics with short queues. | `Busy` |
 //! | Each forwarder and each `Subscriber` counts toward `processes.max_processes`. | `NoCourier`, or `TopicError::Node` |
+//!
+//! # Joins
+//!
+//! A node that joins normally causes no gap.
 
 mod absent;
 mod aggregation;

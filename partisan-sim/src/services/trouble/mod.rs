@@ -166,6 +166,10 @@ impl Simulation {
     ///     Sweep::new(0..5).run(the_cluster_recovers);
     /// }
     /// ```
+    ///
+    /// `0 Crash` means that no node came from `Simulation::start`, and faults of links need two
+    /// nodes. A larger cluster gets no more faults than a small one, unless you call
+    /// `Sweep::scale_faults`.
     #[doc(alias = "inject_faults")]
     pub async fn trouble(&self, span: Duration, classes: &[FaultClass]) {
         self.trouble_with(span, classes, &[]).await;

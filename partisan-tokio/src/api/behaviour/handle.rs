@@ -88,6 +88,8 @@ impl Process {
     /// }
     /// ```
     ///
+    /// Through a `ServerHandle`, the node would be the handler's owner.
+    ///
     /// # Errors
     /// [`RequestError`].
     pub async fn call_server<P: Protocol>(

@@ -59,6 +59,9 @@ pub trait BroadcastStore: Send + Sync + 'static {
 impl Node {
     /// Registers a typed store for the messages of a handler.
     ///
+    /// For raw bytes, implement `BroadcastHandler` and call `Node::keep_broadcasts`. For a server,
+    /// call `Node::keep_broadcasts_by`.
+    ///
     /// # Errors
     /// As [`Node::keep_broadcasts`].
     pub fn keep_broadcasts_in(

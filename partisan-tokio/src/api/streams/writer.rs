@@ -121,6 +121,24 @@ impl Node {
     /// an `OutgoingStream`, so does a message to any name on that node, because the name may belong
     /// to the receiver. Later traffic on the lane waits behind that message.
     ///
+    /// # Copying to an actor
+    ///
+    /// An actor gets at most 16 chunks per round trip with the default window, however short they
+    /// are. So copy to an actor without flushing:
+    ///
+    /// ```no_run
+    /// use partisan_tokio::messaging::StreamWriter;
+    /// use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+    ///
+    /// async fn upload(mut file: impl AsyncRead + Unpin, mut stream: StreamWriter) -> std::io::Result<()> {
+    ///     let mut buffer = vec![0; 64 << 10];
+    ///     while let length @ 1.. = file.read(&mut buffer).await? {
+    ///         stream.write_all(&buffer[..length]).await?;
+    ///     }
+    ///     Ok(stream.finish().await?)
+    /// }
+    /// ```
+    ///
     /// # Errors
     /// [`StreamError`].
     pub async fn open_stream<H: Serialize + ?Sized>(

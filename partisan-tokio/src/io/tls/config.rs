@@ -69,6 +69,52 @@ use crate::types::error::StartError;
 /// | key files | PEM: PKCS #8, SEC 1, PKCS #1 | a key with a password; DER; PKCS #12 |
 /// | certificates | version 3, in PEM or DER | PKCS #7; `TRUSTED CERTIFICATE` |
 /// | revocation lists | version 1 and 2, in PEM or DER | indirect CRLs, which the issuer does not sign itself |
+///
+/// # The hellos
+///
+/// Before TLS begins, the nodes exchange plaintext *hellos* with the cluster name and their own
+/// names and incarnations. The TLS handshake authenticates both hellos through a hash in the ALPN
+/// protocol name, so tampering closes the connection.
+///
+/// # Rejected certificates
+///
+/// A node does not start if its own certificate fails verification against `authority`. When a node
+/// rejects a peer's certificate, both report `Notification::EncryptionFailed`, but only the
+/// rejecting node gives the cause.
+///
+/// # Shared and damaged files
+///
+/// A file can contain any number of certificates, keys and revocation lists, so several settings
+/// can name the same file. A corrupt or truncated entry prevents the node from starting, while a
+/// running node keeps the previous version of the file.
+///
+/// # Removing an authority
+///
+/// **A node keeps trusting a removed CA if the new file does not cover its own certificate**,
+/// because applying that file could cause an outage. It keeps the whole old file, so nodes of the
+/// old CA can still join, and it warns. That ends when you give the node a certificate from a CA in
+/// the new file. Until then it cannot restart.
+///
+/// # Where warnings appear
+///
+/// Warnings about certificates also appear as `NodeEvent::CertificateWarning`, and in
+/// `partisan ctl health`, the live page and `Node::certificate`.
+///
+/// # Sizes
+///
+/// Each file is limited to 16 MiB, and its path to 4,096 bytes.
+///
+/// # Expiry and revocation
+///
+/// A connection lasts only while the peer's certificate is valid. The node closes it within two
+/// seconds after that certificate or an intermediate expires, or when a reload shows that it is
+/// revoked or its CA was removed. The node ignores the expiry dates of the CAs in `authority`, so
+/// remove a CA to stop trusting it.
+///
+/// # Rotating the secret
+///
+/// During a rotation, a new unencrypted connection may be refused once, and is redialed with the
+/// other secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]

@@ -165,6 +165,17 @@ impl Node {
     /// which members are down, so the status stays amber for five minutes after the node loses a
     /// peer.
     ///
+    /// # Host names
+    ///
+    /// **The `Host` header must be** an IP address, `localhost`, a name in the `http_hosts`
+    /// setting, or the host in `http`, in an advertised address or in the node's name. A node name
+    /// without `@` counts as a host. Other names get 403, which prevents DNS rebinding attacks, and
+    /// the node logs the first refusal.
+    ///
+    /// # Failing and slow keys
+    ///
+    /// The live page shows the top five over all nodes.
+    ///
     /// # Errors
     /// [`StartError`] `AddressInUse`, `Unresolved` or `Bind`.
     pub async fn serve_http(&self, options: HttpOptions) -> Result<HttpServer, StartError> {

@@ -8,6 +8,13 @@ use crate::types::{Duration, Random};
 /// maximum. Jitter shortens each delay by up to a fifth, so that nodes do not retry in step. It is
 /// drawn from the node's seed.
 ///
+/// The delay starts again at the minimum once the child has run for the maximum. During a delay,
+/// the supervisor answers requests, and can be stopped.
+///
+/// Delayed restarts count toward the intensity. If the period holds fewer delays than the intensity
+/// allows, the supervisor retries forever. A server that fails at its first start still fails its
+/// supervisor at once.
+///
 /// [`Supervisor::backoff`]: super::Supervisor::backoff
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {

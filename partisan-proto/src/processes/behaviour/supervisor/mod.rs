@@ -65,6 +65,12 @@
 //!
 //! A supervisor never blocks. Starting or stopping a child is a step that completes when a signal
 //! arrives, and the engine queues any requests until then.
+//!
+//! **Predecessors.** A child waits for its predecessor to be dropped. For a server, the start waits
+//! at most 5 s, and then proceeds with a warning. A new child under `SimpleOneForOne` has no
+//! predecessor, and neither has a top supervisor that you start again. A panic in a child's
+//! constructor is a failed start, and does not end the supervisor; in the core, that needs the
+//! `std` feature.
 
 mod backoff;
 mod change;

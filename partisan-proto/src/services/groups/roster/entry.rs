@@ -25,6 +25,9 @@ pub struct RosterEntry {
 }
 
 /// A change of the roster.
+///
+/// A removal shows after about 2 s, unless the node has rejoined by then. A node that has left or
+/// was removed lists only itself. A departure that this node has missed may read as `Failed` too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum RosterEvent {
