@@ -46,6 +46,8 @@ impl Node {
     /// open as long as the native node runs. If packet loss delays a native peer for longer than
     /// 200 ms, its dial fails and it retries.
     ///
+    /// Stop the native node last, because it owns the port.
+    ///
     /// ```
     /// use partisan_tokio::{Node, NodeName, Settings, erlang};
     ///

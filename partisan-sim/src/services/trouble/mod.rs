@@ -167,9 +167,9 @@ impl Simulation {
     /// }
     /// ```
     ///
-    /// `0 Crash` means that no node came from `Simulation::start`, and faults of links need two
-    /// nodes. A larger cluster gets no more faults than a small one, unless you call
-    /// `Sweep::scale_faults`.
+    /// In the counts that a sweep prints, `0 Crash` means that no node came from
+    /// `Simulation::start`. Faults of links need two nodes. A larger cluster gets no more faults
+    /// than a small one, unless you call `Sweep::scale_faults`.
     #[doc(alias = "inject_faults")]
     pub async fn trouble(&self, span: Duration, classes: &[FaultClass]) {
         self.trouble_with(span, classes, &[]).await;

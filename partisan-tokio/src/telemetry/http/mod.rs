@@ -172,9 +172,12 @@ impl Node {
     /// without `@` counts as a host. Other names get 403, which prevents DNS rebinding attacks, and
     /// the node logs the first refusal.
     ///
+    /// Behind a load balancer, the counters of different nodes alternate. The live page notices
+    /// that, and says so.
+    ///
     /// # Failing and slow keys
     ///
-    /// The live page shows the top five over all nodes.
+    /// The live page shows the five most often failing and the five slowest keys of all nodes.
     ///
     /// # Errors
     /// [`StartError`] `AddressInUse`, `Unresolved` or `Bind`.
