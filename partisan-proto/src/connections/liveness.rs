@@ -12,7 +12,7 @@ use super::keep_alive::{Due, KeepAlive, PongMatch, Watch};
 use super::peers::Peers;
 use super::session::Session;
 use super::table::Table;
-use crate::interface::{Context, Notification, Timer};
+use crate::interface::{Context, Notification, Step, Timer};
 use crate::types::{CloseReason, ConnectionId, Duration, Incarnation, Instance, Instant, NodeId};
 use crate::wire::{ControlMessage, Frame};
 
@@ -186,6 +186,7 @@ impl FailureDetector {
         }
         let silence = open.silence(cx.now);
         cx.notify(Notification::PeerSuspected { instance: open.peer(), silence });
+        cx.on_demand(Step::Silent(silent));
 
         // A close watcher asks the other peers to check the node as well.
         if open.keep_alive.is_close() && cx.config.manager.is_full_mesh() {

@@ -9,7 +9,7 @@ use crate::connections::DiscoveryFlag;
 use crate::connections::{FlowChange, Need, Source};
 use crate::interface::{
     Action, Answer, Call, Change, Command, Context, Delivery, Event, Lane, Parcel, ProcessAct,
-    QuestionId, Response, Room, Send, Timer, Transport,
+    QuestionId, ReachNews, Response, Room, Send, Timer, Transport,
 };
 use crate::messaging::broadcast::Broadcasts;
 use crate::messaging::delivery::probed_lane;
@@ -274,6 +274,14 @@ impl Parts<'_> {
                 Ok(()) => transport.connections.on_manager_match(),
                 Err(_) => transport.connections.on_manager_mismatch(cx, from.node),
             },
+        }
+    }
+
+    pub(super) fn on_silent(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        if let Some(optional) = self.optional.get_mut()
+            && cx.config.manager.has_partial_view()
+        {
+            optional.processes.notify_services(cx, ReachNews::Silent(node));
         }
     }
 

@@ -134,13 +134,14 @@ impl Harness {
     /// - No frame is damaged or forged, and a [server](Harness::server) gets only values of its types.
     /// - Connections stall and break, and partitions isolate a node. Clients exit. Nodes crash, shut down
     ///   gracefully, leave, and remove each other. Time passes by up to half an hour at once.
-    /// - An actor that cannot start fails the run with [`HarnessError::NotStarted`]. One that exits later is
+    /// - An actor that cannot start fails the run with [`HarnessError::NotStarted`]. That is any
+    ///   abnormal exit in the first 15 s. One that exits later is
     ///   spawned again after the next wait.
     /// - At the end, all nodes have their actors, and have been joined for 15 s without a fault. A node
     ///   is restarted if nothing else brings an actor back. Only an actor that soon exits by itself may be missing.
     ///
     /// A restart loses the state of a node's actors. Before half of the shutdowns, the servers are asked to stop,
-    /// so that they run `terminate` even if they do not trap exits.
+    /// so that an unsupervised one runs `terminate` even if it does not trap exits.
     #[must_use]
     pub const fn honest(mut self) -> Self {
         self.is_honest = true;
@@ -161,7 +162,7 @@ impl Harness {
     /// such a server with this name. Most calls and casts are well-formed values.
     ///
     /// A supervisor has the name itself, unless a descendant claims it with `ChildSpec::name` in the first
-    /// five seconds. The nodes are then set up a second time.
+    /// few seconds. The nodes are then set up a second time.
     ///
     /// For an `#[interface]` trait, add `#[derive(Arbitrary)]` below that attribute.
     #[must_use]

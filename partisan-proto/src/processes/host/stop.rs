@@ -44,8 +44,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// and the timeout of each nested supervisor, so that earlier siblings keep their time.
 ///
 /// The wait also postpones the deadline for the handlers of children that trap exits, because they
-/// may have been blocked by the stuck one. It does not if another process still has to run
-/// `terminate`, or an unsupervised one still works, because those may need all the remaining time.
+/// may have been blocked by the stuck one. It does not if another process that traps exits and
+/// has no children has yet to stop, or an unsupervised one still works, because
+/// those may need all the remaining time.
 ///
 /// A supervised process outlives the linked processes that it has spawned. It may be waiting for
 /// one while it holds a lock, so it is killed a fifth of the grace period before the deadline of
@@ -58,7 +59,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///
 /// A supervised actor finishes its running handler within its own `Shutdown::After`, and
 /// `Shutdown::Kill` does not wait. A process from `spawn_link` stops at the start of the Processes
-/// phase. Its supervised parent still waits for its turn, until a fifth of `process_grace` is left.
+/// phase.
 #[derive(Debug)]
 #[doc(alias = "graceful shutdown")]
 pub struct Stop {

@@ -14,6 +14,7 @@ use alloc::vec;
 
 use super::exchange::Task;
 use super::messages::MemberMessage;
+use super::suspicion::RECONNECT_DELAY;
 use super::{GroupNews, GroupServer, RecordPart, RecordState};
 use crate::interface::{Dissemination, ReachNews};
 use crate::processes::ActorContext;
@@ -65,6 +66,12 @@ impl GroupServer {
             ReachNews::Roster => self.begin_roster(cx),
             ReachNews::StarServer(node) => self.on_star_server(cx, node),
             ReachNews::Unreachable(node) => self.on_unreachable(cx, node),
+            // If that neighbor is behind a partition, this outdates its verdict before it can reach one.
+            ReachNews::Silent(node)
+                if self.has_neighbor_churn && self.records.state(node).is_some() =>
+            {
+                self.schedule(cx, RECONNECT_DELAY, Task::AnticipateVerdict);
+            }
             _ => {}
         }
     }

@@ -62,12 +62,15 @@
 //! partition, they leave within 30 s, because several departures prompt a roll call of the remaining
 //! nodes. When a partition heals, each side learns the processes of the other.
 //!
+//! A roll call takes four seconds, and sends four bytes for each node on each link. Restarts count as
+//! departures, so it recurs during a fast rolling restart.
+//!
 //! A death without a witness still takes three to four minutes to notice in these cases:
 //!
 //! - Only one departure shows, as when a chain of static peers breaks.
 //! - Bulk data delays a link of the overlay by more than a second for all that time.
-//! - The observer has no neighbor, or under a partial view none with a group server of 0.1.9 or later.
-//! - Some nodes have no such server, and over twice as many nodes are unaccounted for as have just departed.
+//! - The observer has no neighbor.
+//! - A remaining node has no group server of 0.1.9 or later. The clients of a star need none.
 //! - The dead node ran a release before 0.1.3, or was a client that died while no server of its star ran.
 //! - The dead node had been absent from a roll call in the minute before, and had then proved alive.
 //!

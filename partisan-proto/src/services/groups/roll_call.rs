@@ -1,9 +1,9 @@
 //! The roll call: finds the nodes whose death nobody has witnessed.
 //!
 //! Only the neighbors of a node see it die, so its death goes unnoticed if they go with it. After several
-//! departures, or the revival of a dead node, the servers therefore find out which nodes still have a witness. For a few seconds, each
-//! names itself and its peers as *present*, and passes on the names that it hears, in batches. That costs
-//! four bytes per node and link, whereas a challenge costs two broadcasts.
+//! departures, or the revival of a dead node, the servers therefore find out which nodes still have a witness.
+//! For a few seconds, each names itself and its peers as *present*, and passes on the names that it hears, in
+//! batches. That costs four bytes per node and link, whereas a challenge costs two broadcasts.
 //!
 //! A roll call declares nobody dead. An absent node is only [suspected](super::suspicion), and can refute that.
 //!
@@ -54,8 +54,8 @@ pub(super) type ShortId = [u8; 4];
 pub(super) struct RollCall {
     is_hub: bool,
     last_departure: Option<(NodeId, Instant)>,
-    /// How many calls in a row were incomplete.
-    repeats: u8,
+    /// How often a call may still be repeated. Only a new cause refills this, or servers would take turns forever.
+    repeats_left: u8,
     is_due: bool,
     call: Option<Call>,
     /// When each node was reported as absent, unless it has departed or been present since.
@@ -90,21 +90,34 @@ impl RollCall {
         let Change { place, process, joined } = change;
         if !joined && is_gossip_name(place) {
             self.reported.remove(&process.node);
+            self.call
+                .iter_mut()
+                .for_each(|call| call.expected.retain(|node| *node != process.node));
             let previous = self.last_departure.replace((process.node, now));
             let is_related = |(node, at)| node != process.node && now.since(at) <= DEPARTURE_WINDOW;
-            self.is_due |= !self.is_hub && previous.is_some_and(is_related);
+            if !self.is_hub && previous.is_some_and(is_related) {
+                self.prompt();
+            }
         }
     }
 
     /// Notes that this hub has lost its session with another server, whose clients may have no other witness.
     pub(super) const fn on_server_down(&mut self) {
-        self.is_due = true;
+        self.prompt();
+    }
+
+    /// Abandons the call of a server that has no peer left, until it has one again.
+    pub(super) fn postpone(&mut self) {
+        self.call = None;
+        self.prompt();
     }
 
     /// Notes that a higher heartbeat has revived a node. It may be from before the node's death, and have been
     /// held up by a partition.
     pub(super) const fn on_revival(&mut self) {
-        self.is_due |= !self.is_hub;
+        if !self.is_hub {
+            self.prompt();
+        }
     }
 
     pub(super) const fn is_due(&self) -> bool {
@@ -214,14 +227,19 @@ impl RollCall {
         let is_incomplete =
             call.present.contains(&INCOMPLETE) || (call.answered.is_empty() && !self.is_hub);
         let is_repeated =
-            !absent.is_empty() && (is_congested || (is_incomplete && self.repeats < MAX_REPEATS));
-        self.repeats = if is_repeated && !is_congested { self.repeats + 1 } else { 0 };
+            !absent.is_empty() && (is_congested || (is_incomplete && self.repeats_left > 0));
+        self.repeats_left -= u8::from(is_repeated && !is_congested);
         self.is_due |= is_repeated;
         if is_congested || is_incomplete {
             return Vec::new();
         }
         self.reported.extend(absent.iter().map(|node| (*node, now)));
         absent
+    }
+
+    const fn prompt(&mut self) {
+        self.is_due = true;
+        self.repeats_left = MAX_REPEATS;
     }
 }
 

@@ -47,7 +47,7 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Duration, Instance, Instant, NodeId};
 
 /// How long a server waits for a reconnect before it spends a broadcast on a closed session.
-const RECONNECT_DELAY: Duration = Duration::from_millis(300);
+pub(super) const RECONNECT_DELAY: Duration = Duration::from_millis(300);
 /// How long a suspect has to answer the last challenge.
 const CHALLENGE_TIMEOUT: Duration = Duration::from_millis(400);
 /// When a server challenges a suspect that nobody has challenged yet. By then its own heartbeat has
@@ -108,10 +108,11 @@ pub(super) enum Cause {
 
 impl Cause {
     /// The cause for a death notice that this server cannot believe at once.
-    fn of_notice(lost: RecordState) -> Self {
+    fn of_notice(lost: RecordState, records: &Records) -> Self {
         match lost {
             RecordState { version: 0, .. } => Self::NoWitness,
             _ if lost == unconfirmed(lost) => Self::Unreachable,
+            _ if records.is_outdated(&lost) => Self::NoWitness,
             _ => Self::LateHeartbeat,
         }
     }
@@ -195,7 +196,13 @@ impl GroupServer {
         if self.connected.is_empty() {
             self.suspicions.isolated_at = Some(cx.now());
             if self.roster.is_some() {
-                self.schedule(cx, ISOLATION_TIMEOUT, Task::ListAlone(cx.now()));
+                // A peer that has timed out has been gone for a while.
+                let gone_for = if reason == CloseReason::PingTimeout {
+                    DETECTION_TIME / 2
+                } else {
+                    Duration::ZERO
+                };
+                self.schedule(cx, ISOLATION_TIMEOUT - gone_for, Task::ListAlone(cx.now()));
             }
         }
 
@@ -296,6 +303,9 @@ impl GroupServer {
     /// Sends the next messages of the roll call, and at its end suspects the absent nodes.
     pub(super) fn continue_roll_call(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me().node;
+        if self.connected.is_empty() {
+            return self.roll_call.postpone();
+        }
         let is_hub = self.is_hub(me);
         let mut peers = Vec::from_iter(self.connected.keys().copied());
         peers.retain(|it| {
@@ -306,7 +316,7 @@ impl GroupServer {
         if !self.is_partial {
             partners = Vec::from_iter(self.roll_call.callers().filter(|it| partners.contains(it)));
             if partners.is_empty() {
-                partners.extend(next_in_turn(me, None, self.neighbors(cx.now())));
+                partners.extend(next_in_turn(me, self.compared, self.neighbors(cx.now())));
             }
             peers.clone_from(&partners);
         }
@@ -425,6 +435,7 @@ impl GroupServer {
     /// Handles a heartbeat that a node has sent itself. A former neighbor gets one in return, because
     /// it suspects this node too.
     pub(super) fn on_heartbeat(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
+        self.records.on_direct_heartbeat(state);
         let is_connected = self.is_settled(cx.now(), state.node);
         let Some(suspicion) = self.suspicions.by_node.get_mut(&state.node) else { return };
         suspicion.is_refuted |= !is_no_fresher(state, &suspicion.state);
@@ -505,7 +516,7 @@ impl GroupServer {
             // This server has a higher heartbeat than the notice. A live node answers the notice with
             // a still higher one.
             if self.records.state(node).is_some_and(|state| state.server == lost.server) {
-                let cause = Cause::of_notice(lost);
+                let cause = Cause::of_notice(lost, &self.records);
                 self.suspect_indirectly(cx, node, cause, cx.rtt().overlay(REFUTE_TIMEOUT) / 2);
             }
         } else if !self.records.has_fresher(&lost) {

@@ -261,7 +261,8 @@ pub const SHARDS: usize = 1 << u8::BITS;
 pub const MAX_KEY: usize = 255;
 /// The maximum number of unanswered requests in one router. As many again are accepted for shards that
 /// make progress, so that a dead host fails only its own keys. A shard whose host is silent counts as
-/// stalled after two seconds.
+/// stalled after two seconds, so the requests of that time can still fill this reserve. It takes no
+/// request for a key that is known to be starting or stopping.
 pub const MAX_WAITING: usize = 1 << 14;
 /// The maximum total size of a router's unanswered requests. A lone request may exceed it.
 /// As with [`MAX_WAITING`], shards that make progress get as much again.

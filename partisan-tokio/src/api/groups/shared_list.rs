@@ -28,8 +28,8 @@ impl Group {
     /// followers on a node share one list, so each costs only a few hundred bytes.
     ///
     /// A slow follower skips to the latest list, and delays nobody. The channel closes when the node
-    /// stops. Updates of a large group are rate-limited, to one every 10 ms at 10,000 members and as
-    /// many followers.
+    /// or its group server stops. Updates of a large group are rate-limited, to one every 10 ms at
+    /// 10,000 members and as many followers.
     ///
     /// Call this once per task, because clones of one receiver wake in random order, which makes
     /// simulations nondeterministic. Clone the list out of the channel at once, and never hold its

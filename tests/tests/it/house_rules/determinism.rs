@@ -5,8 +5,12 @@ use super::{Complaints, check, holds};
 
 /// The code that runs in the service simulator.
 const SIMULATED: [&str; 2] = ["partisan-tokio/src/", "partisan-sim/src/"];
-/// Exempt: the released `Group::follow` returns a `watch` receiver, with one channel per call.
-const RETURNS_WATCH: &str = "partisan-tokio/src/api/groups.rs";
+/// Exempt: `Group::follow` and `follow_shared` return a `watch` receiver, with one channel per call.
+const RETURNS_WATCH: [&str; 3] = [
+    "partisan-tokio/src/api/groups.rs",
+    "partisan-tokio/src/api/groups/shared_list.rs",
+    "partisan-tokio/src/driver/services.rs",
+];
 /// The test that calls the whole API, and compares two runs of each seed.
 const SWEEP: &str = "tests/tests/services/simulator/determinism.rs";
 /// The methods of `Node` that need real sockets, encryption or a global recorder.
@@ -29,7 +33,7 @@ fn random_orders(source: &Source) -> Complaints {
             complain("`select!` begins with a random branch: write `biased;` first");
         }
 
-        if line.contains("tokio::sync::") && source.path != RETURNS_WATCH {
+        if line.contains("tokio::sync::") && !RETURNS_WATCH.contains(&&*source.path) {
             // An import may continue on the following lines.
             let more = if line.trim_end().ends_with('{') { usize::MAX } else { 0 };
             let more = rest().skip(1).take(more).take_while(|next| !next.contains('}'));

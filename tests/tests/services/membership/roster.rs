@@ -9,6 +9,7 @@ mod deployment;
 mod outages;
 mod paths;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -34,14 +35,22 @@ const MAX_SETTLE_TIME: Duration = MINUTE.saturating_mul(5);
 #[test]
 fn after_ordinary_operations_all_rosters_agree_and_nobody_has_failed() {
     let has_faults = false;
-    sweep(has_faults);
+    sweep(seeds(), has_faults);
 }
 
 #[test]
 #[ignore = "long tier"]
 fn after_faults_all_rosters_agree() {
     let has_faults = true;
-    sweep(has_faults);
+    sweep(seeds(), has_faults);
+}
+
+/// In these runs, a partition heals just before a verdict or another partition.
+#[test]
+#[ignore = "long tier"]
+fn nightly_partitions_in_quick_succession_leave_the_rosters_right() {
+    let has_faults = true;
+    [2001, 2008, 2043, 2073, 2098].into_iter().for_each(|seed| sweep(seed..seed + 1, has_faults));
 }
 
 #[test]
@@ -226,9 +235,12 @@ fn run(test: impl AsyncFn(Simulation) + Sync) {
     });
 }
 
+fn seeds() -> Range<u64> {
+    range("PARTISAN_SIM_SEEDS", 0..tier::pick_with_nightly(2, 15, 300))
+}
+
 /// The seed decides the manager, the size, the latency, which nodes have the roster, and what happens.
-fn sweep(has_faults: bool) {
-    let seeds = range("PARTISAN_SIM_SEEDS", 0..tier::pick_with_nightly(2, 15, 300));
+fn sweep(seeds: Range<u64>, has_faults: bool) {
     ledger::sweep(
         Sweep::new(seeds).deadline(60 * MINUTE),
         async |simulation: Simulation, ledger| {

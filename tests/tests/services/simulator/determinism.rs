@@ -377,6 +377,7 @@ async fn services(task: &Task) -> Outcome {
     let voters = MACHINES.map(|name| NodeName::new(name).unwrap());
     let leases = node.leases(LeaseOptions::new(&voters).length(SECOND)).await?;
     let mut followed = group.follow().await?;
+    let mut shared = group.follow_shared().await?;
 
     let mut listener = node.listen_for_streams(name.clone()).await?;
     let read = async {
@@ -395,6 +396,7 @@ async fn services(task: &Task) -> Outcome {
         tokio::join!(timeout(SECOND, read), timeout(SECOND, write));
         group.join(me.id()).await;
         timeout(SECOND, followed.changed()).await;
+        timeout(SECOND, shared.changed()).await;
         (group.pick().await, group.send(&()).await, node.groups().await);
         (group.join_with(me.id(), &7).await, group.values::<i32>().await, node.group_counts());
         group.offer(&(), &SendOptions::default().deadline(SECOND)).await;

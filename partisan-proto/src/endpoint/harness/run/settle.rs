@@ -4,6 +4,7 @@ use super::{Run, SECOND};
 use crate::endpoint::EndpointEvent;
 use crate::endpoint::harness::HarnessError;
 use crate::endpoint::harness::honest::NODES;
+use crate::services::groups::NAME_LOST;
 use crate::types::{Duration, ExitReason};
 
 /// How long the nodes run undisturbed. It exceeds the default timeouts of calls and of failure detection.
@@ -96,7 +97,10 @@ impl Run<'_> {
     }
 
     fn has_failed(&self, (node, program): (usize, usize)) -> bool {
-        self.exit_reason(node, program).is_some_and(|reason| !reason.is_normal())
+        // A singleton runs on only one of the nodes.
+        let name_lost = ExitReason::shutdown_with(NAME_LOST.as_bytes());
+        self.exit_reason(node, program)
+            .is_some_and(|it| !it.is_normal() && Some(it) != name_lost.as_ref())
     }
 
     fn exit_reason(&self, node: usize, program: usize) -> Option<&ExitReason> {

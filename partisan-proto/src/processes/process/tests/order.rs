@@ -121,6 +121,6 @@ fn a_cast_with_the_hosts_ticket_waits_for_a_connecting_member_without_a_named_se
     let ticket = crate::node::process_host::HOST_TICKET;
     net.command(1, Command::Send(cast.clone()));
     net.handle(1, Event::Command { ticket, command: Command::Send(cast) });
-    net.settle();
+    net.run_for(Duration::from_secs(4));
     assert_eq!(net.deliveries.len(), 1, "an ordinary command is refused");
 }

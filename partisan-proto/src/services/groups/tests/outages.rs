@@ -105,6 +105,7 @@ fn verdicts_from_an_isolation_are_unconfirmed_but_farewells_and_earlier_ones_are
 
     own.mark_recent_unconfirmed(at(30), Duration::from_secs(15));
     assert_eq!(own.dead_among(&states), [early, unconfirmed(late), farewell(left)]);
+    let [late, left] = [late, left].map(|it| RecordState { beat: it.beat + 3, ..it });
     assert_eq!(own.recently_departed(at(250), true), [late, left]);
     assert_eq!(own.recently_departed(at(250), false), [left]);
 }
@@ -127,9 +128,47 @@ fn a_challenge_extends_only_an_unconfirmed_verdict() {
 }
 
 #[test]
+fn gossip_is_stale_if_a_live_node_would_have_a_higher_heartbeat_by_now() {
+    let mut own = records(1);
+    let lost = known(&records(2))[0];
+    own.mark_dead(at(0), &lost);
+    for (seconds, beat, is_stale) in
+        [(14, 2, false), (15, 2, true), (15, 3, false), (500, 4, true), (500, 5, false)]
+    {
+        assert_eq!(own.is_stale(at(seconds), &RecordState { beat, ..lost }), is_stale);
+    }
+}
+
+#[test]
+fn only_a_sign_of_life_outdates_a_verdict() {
+    let mut own = records(1);
+    let lost = known(&records(2))[0];
+    let [later, last] = [2, 3].map(|beat| RecordState { beat, ..lost });
+    own.apply(at(0), RecordPart::empty(later));
+    assert!(!own.is_outdated(&lost));
+
+    own.on_direct_heartbeat(&later);
+    assert!(own.is_outdated(&lost) && !own.is_outdated(&later));
+    own.mark_dead(at(0), &later);
+    own.apply(at(0), RecordPart::empty(last));
+    assert!(own.is_outdated(&later));
+}
+
+#[test]
+fn a_node_that_departs_during_a_roll_call_is_not_exempt_from_the_next() {
+    let mut call = RollCall::default();
+    call.on_names(node(2), 15, vec![], vec![node(4)]);
+    call.on_change(at(0), &departure(4));
+    assert_eq!(complete(&mut call, at(0)).1, []);
+    call.on_names(node(2), 15, vec![], vec![node(4)]);
+    assert_eq!(complete(&mut call, at(9)).1, [node(4)]);
+}
+
+#[test]
 fn a_silent_partner_voids_a_roll_call_which_is_repeated_twice() {
     let mut call = RollCall::default();
-    for is_repeated in [true, true, false] {
+    call.on_revival();
+    for is_repeated in [true, true, false, false] {
         call.on_names(node(3), 15, vec![], vec![node(4)]);
         assert_eq!(complete(&mut call, at(0)).1, []);
         assert_eq!(call.is_due(), is_repeated);
