@@ -208,16 +208,7 @@ impl Processes {
         act: ProcessAct,
     ) {
         if !self.table.contains_key(&serial) {
-            if !matches!(act, ProcessAct::Ended(_)) {
-                debug!(
-                    cx,
-                    "process operation ignored",
-                    process = serial.0,
-                    operation = Variant(&act),
-                    reason = "the process has exited, or had no `Command::Spawn`"
-                );
-            }
-            return;
+            return log_unknown_process(cx, serial, &act);
         }
 
         match act {
@@ -687,4 +678,16 @@ fn split(target: &Target) -> (NodeId, TargetAt) {
         Target::Name(_, name) => TargetAt::Name(name.clone()),
     };
     (target.node(), at)
+}
+
+fn log_unknown_process(cx: &Context<'_>, serial: Serial, act: &ProcessAct) {
+    if !matches!(act, ProcessAct::Ended(_)) {
+        debug!(
+            cx,
+            "process operation ignored",
+            process = serial.0,
+            operation = Variant(act),
+            reason = "the process has exited, or had no `Command::Spawn`"
+        );
+    }
 }

@@ -277,7 +277,7 @@ impl GroupServer {
         let left = self.records.end_if_left(cx.now(), &state);
         self.propagate(cx, left);
 
-        if self.records.died_at(&state).is_some() {
+        if self.records.died_at(&state).is_some() && !self.connected.contains_key(&state.node) {
             self.roll_call.on_revival();
         }
         if let Some(roster) = &mut self.roster {

@@ -12,7 +12,8 @@
 //!   late answer voids the call for all. It is repeated while any node is absent.
 //! - Nodes before 0.1.9 and those without a group server take no part. Live nodes behind them would be
 //!   absent, and nobody probes their links. So they void the call too.
-//! - In a star only the hubs take part, and only after a session between two of them has ended.
+//! - In a star only the hubs take part, after a session between two of them has ended, or at the first
+//!   departure after a revival.
 //! - In a full mesh a server asks only one peer, because each node is a witness of all others.
 
 use alloc::vec::Vec;
@@ -56,6 +57,8 @@ pub(super) struct RollCall {
     last_departure: Option<(NodeId, Instant)>,
     /// How often a call may still be repeated. Only a new cause refills this, or servers would take turns forever.
     repeats_left: u8,
+    /// Whether a node has revived on this hub since the last departure. A client may be the only path to it.
+    has_revival: bool,
     is_due: bool,
     call: Option<Call>,
     /// When each node was reported as absent, unless it has departed or been present since.
@@ -95,7 +98,9 @@ impl RollCall {
                 .for_each(|call| call.expected.retain(|node| *node != process.node));
             let previous = self.last_departure.replace((process.node, now));
             let is_related = |(node, at)| node != process.node && now.since(at) <= DEPARTURE_WINDOW;
-            if !self.is_hub && previous.is_some_and(is_related) {
+            if core::mem::take(&mut self.has_revival)
+                || (!self.is_hub && previous.is_some_and(is_related))
+            {
                 self.prompt();
             }
         }
@@ -112,11 +117,12 @@ impl RollCall {
         self.prompt();
     }
 
-    /// Notes that a higher heartbeat has revived a node. It may be from before the node's death, and have been
-    /// held up by a partition.
+    /// Notes that a higher heartbeat has revived a node that is no peer. It may be from before the node's
+    /// death, and have been held up by a partition.
     pub(super) const fn on_revival(&mut self) {
-        if !self.is_hub {
-            self.prompt();
+        match self.is_hub {
+            true => self.has_revival = true,
+            false => self.prompt(),
         }
     }
 

@@ -41,11 +41,17 @@ fn two_departures_in_a_short_time_prompt_a_roll_call() {
 }
 
 #[test]
-fn a_hub_calls_the_roll_only_after_it_has_lost_another_server() {
+fn a_hub_calls_the_roll_only_after_it_may_have_lost_its_path_to_another_server() {
     let mut call = RollCall::default();
     call.become_hub();
     (5..9).for_each(|client| call.on_change(at(0), &departure(client)));
     call.on_revival();
+    assert!(!call.is_due());
+
+    call.on_change(at(0), &departure(9));
+    assert!(call.is_due());
+    call.begin(vec![]);
+    call.on_change(at(0), &departure(10));
     assert!(!call.is_due());
 
     call.on_server_down();
