@@ -66,11 +66,13 @@ impl GroupServer {
             ReachNews::Roster => self.begin_roster(cx),
             ReachNews::StarServer(node) => self.on_star_server(cx, node),
             ReachNews::Unreachable(node) => self.on_unreachable(cx, node),
-            // If that neighbor is behind a partition, this outdates its verdict before it can reach one.
-            ReachNews::Silent(node)
-                if self.has_neighbor_churn && self.records.state(node).is_some() =>
-            {
-                self.schedule(cx, RECONNECT_DELAY, Task::AnticipateVerdict);
+            // A neighbor behind a partition will declare this node dead. A higher heartbeat makes the others
+            // verify that verdict.
+            ReachNews::Silent(node) => {
+                let is_witness = self.has_neighbor_churn && self.records.state(node).is_some();
+                if is_witness && self.suspicions.on_silence(cx.now()) {
+                    self.broadcast_heartbeat(cx, Dissemination::Thorough);
+                }
             }
             _ => {}
         }
@@ -182,6 +184,9 @@ impl GroupServer {
         // Check again, because a closer successor may have appeared during the delay.
         if self.is_responder(cx.me().node, node, responders) && !self.is_scheduled(Task::Greet) {
             self.invite(cx, node);
+            if !self.connected.contains_key(&node) {
+                self.schedule(cx, RECONNECT_DELAY, Task::RefreshNeighbor);
+            }
         }
     }
 

@@ -11,7 +11,7 @@ use core::hash::{Hash, Hasher};
 use bytes::Bytes;
 
 use super::messages::{MemberMessage, NodeValues};
-use super::records::{Outcome, unwitnessed};
+use super::records::Outcome;
 use super::roster::ROSTER_GROUP;
 use super::suspicion::Cause;
 use super::{GROUP_HANDLER, GroupNews, GroupServer, NEWS_HANDLER, RecordPart, RecordState};
@@ -37,8 +37,6 @@ pub(super) enum Task {
     BroadcastChanges,
     /// Broadcast a heartbeat, for servers that suspect this one.
     BroadcastHeartbeat,
-    /// Broadcast a heartbeat, because a silent neighbor may soon suspect this node.
-    AnticipateVerdict,
     /// Poll the peers during the initial synchronization.
     CatchUp,
     /// Stop holding back reads for the initial synchronization.
@@ -60,7 +58,7 @@ pub(super) enum Task {
     SendHeartbeat(NodeId),
     /// Invite a new peer to compare, if this server still lacks its record.
     InviteUnknown(NodeId),
-    /// Send a heartbeat to one neighbor, because the overlay has replaced another.
+    /// Send a heartbeat to one neighbor, because the latest one went to a node that is none.
     RefreshNeighbor,
     /// Refute the suspicion that a former peer must have about this node.
     Refute,
@@ -113,9 +111,7 @@ impl GroupServer {
         match task {
             Task::Compare => self.compare(cx),
             Task::BroadcastChanges => self.broadcast_changes(cx, Dissemination::Usual),
-            Task::BroadcastHeartbeat | Task::AnticipateVerdict => {
-                self.broadcast_heartbeat(cx, Dissemination::Thorough)
-            }
+            Task::BroadcastHeartbeat => self.broadcast_heartbeat(cx, Dissemination::Thorough),
             Task::CatchUp => self.poll_peers(cx),
             Task::EndFetching => self.first_reads.on_timeout(),
             Task::EndRosterWait => self.end_roster_wait(cx),
@@ -520,18 +516,7 @@ impl GroupServer {
         self.send_death_notices(cx, from, &known);
 
         let has_new_changes = self.records.lacks_changes(&known);
-        parts.retain(|part| !self.is_dying(cx, &part.state));
-        if self.catch_up.is_none() {
-            // The sender must verify these. A live node then revives itself by a broadcast.
-            let is_stale = |it: &mut RecordPart| {
-                !self.connected.contains_key(&it.state.node)
-                    && self.records.is_stale(cx.now(), &it.state)
-            };
-            for part in Vec::from_iter(parts.extract_if(.., is_stale)) {
-                Self::send(cx, from, GroupNews::Lost(unwitnessed(part.state)).write());
-            }
-        }
-        let has_skipped = parts.len() < known.len();
+        let has_skipped = parts.extract_if(.., |part| self.is_dying(cx, &part.state)).count() > 0;
         for part in parts {
             let node = part.state.node;
             if self.apply(cx, part) {

@@ -65,6 +65,9 @@
 //! A roll call takes four seconds, and sends four bytes for each node on each link. Restarts count as
 //! departures, so it recurs during a fast rolling restart.
 //!
+//! A node that returns from a partition can revive a dead one for some seconds, if it alone has that node's
+//! last heartbeat.
+//!
 //! A death without a witness still takes three to four minutes to notice in these cases:
 //!
 //! - Only one departure shows, as when a chain of static peers breaks.

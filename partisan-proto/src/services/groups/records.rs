@@ -21,10 +21,6 @@ const MAX_SILENCE: Duration = Duration::from_secs(180);
 const TOMBSTONE_TTL: Duration = Duration::from_secs(600);
 /// For how long a departure counts as recent. It exceeds [`MAX_SILENCE`], and is twice the default `cache.age`.
 pub(super) const DEPARTED_TTL: Duration = Duration::from_secs(240);
-/// A live node raises its heartbeat more often than this.
-const MAX_BEAT_INTERVAL: Duration = Duration::from_secs(15);
-/// How many of a dead node's last heartbeats may have reached only a node that was then cut off.
-const MAX_UNSEEN_BEATS: u64 = 3;
 /// The maximum number of changes in one message.
 pub(super) const MAX_CHANGES: usize = 1024;
 /// The maximum number of records that a server keeps, those of dead nodes included.
@@ -90,16 +86,6 @@ impl Record {
             is_dead: false,
             is_unconfirmed: false,
             has_left: false,
-        }
-    }
-
-    /// The state of a dead node, with the highest heartbeat that may be from before its death. A node that
-    /// was only cut off has passed that by now.
-    fn last_state(&self, now: Instant) -> RecordState {
-        let unseen = now.since(self.heartbeat_at).as_secs() / MAX_BEAT_INTERVAL.as_secs();
-        RecordState {
-            beat: self.state.beat.saturating_add(unseen.min(MAX_UNSEEN_BEATS)),
-            ..self.state
         }
     }
 
@@ -318,10 +304,7 @@ impl Records {
     ) -> Vec<RecordState> {
         let is_recent = |it: &&Record| it.is_dead && now.since(it.heartbeat_at) <= DEPARTED_TTL;
         let recent = self.by_node.values().filter(is_recent);
-        recent
-            .filter(|it| with_unconfirmed || !it.is_unconfirmed)
-            .map(|it| it.last_state(now))
-            .collect()
+        recent.filter(|it| with_unconfirmed || !it.is_unconfirmed).map(|it| it.state).collect()
     }
 
     /// Makes the death of the server in this state a [farewell], unless it proves to be alive.
@@ -430,12 +413,6 @@ impl Records {
     /// a real death, a neighbor that knows the last heartbeat sends a notice too.
     pub(super) fn is_outdated(&self, lost: &RecordState) -> bool {
         self.by_node.get(&lost.node).is_some_and(|record| lost.beat < record.proven_beat)
-    }
-
-    /// Whether gossip would revive a node with a heartbeat that may be from before its death.
-    pub(super) fn is_stale(&self, now: Instant, state: &RecordState) -> bool {
-        self.died_at(state).is_some()
-            && self.by_node.get(&state.node).is_some_and(|it| state.beat <= it.last_state(now).beat)
     }
 
     pub(super) fn is_dead(&self, node: NodeId) -> bool {

@@ -60,6 +60,8 @@ const REFUTE_TIMEOUT: Duration = Duration::from_secs(1);
 const REPAIR_TIME: Duration = Duration::from_secs(3);
 /// For how long a node may have been cut off when its last session times out.
 const DETECTION_TIME: Duration = Duration::from_secs(10);
+/// A neighbor that has missed a ping has also missed the heartbeats of this long, with the default settings.
+const MIN_SILENCE: Duration = Duration::from_secs(4);
 /// The length of a time slot. Servers that suspect the same node act in different slots, so that
 /// usually only the first has to broadcast.
 const SLOT: Duration = Duration::from_millis(50);
@@ -74,6 +76,8 @@ pub(super) struct Suspicions {
     isolated_at: Option<Instant>,
     /// Whether a node that was already declared dead has lost its session since the last refutation.
     is_suspected_by_dead: bool,
+    /// Until when a further silent neighbor needs no new heartbeat.
+    silence_covered_until: Instant,
 }
 
 #[derive(Debug)]
@@ -169,6 +173,15 @@ impl Suspicions {
             records.mark_recent_unconfirmed(now, now.since(at) + DETECTION_TIME);
             self.by_node.values_mut().for_each(|suspicion| suspicion.is_unconfirmed = true);
         }
+    }
+
+    /// Notes that a neighbor has fallen silent. Returns whether this server needs a new heartbeat.
+    pub(super) fn on_silence(&mut self, now: Instant) -> bool {
+        let is_new = now >= self.silence_covered_until;
+        if is_new {
+            self.silence_covered_until = now + MIN_SILENCE;
+        }
+        is_new
     }
 
     pub(super) fn on_heartbeat_sent(&mut self) {
@@ -335,11 +348,11 @@ impl GroupServer {
         }
     }
 
-    /// Sends a heartbeat to one current neighbor, after the overlay has replaced another.
+    /// Sends a heartbeat to one current neighbor, after the overlay has replaced another, or after an
+    /// invitation to a node that is not directly connected.
     ///
-    /// The former neighbor may be the only node with this node's latest heartbeat. If this node
-    /// crashed now, its neighbors would declare it dead at an older heartbeat, which the former
-    /// neighbor would ignore.
+    /// That node may be the only one with this node's latest heartbeat. If this node crashed now, its
+    /// neighbors would declare it dead at an older heartbeat, which that node would ignore.
     pub(super) fn refresh_neighbor(&mut self, cx: &mut ActorContext<'_>) {
         if let Some(node) = next_in_turn(cx.me().node, self.compared, self.neighbors(cx.now())) {
             self.send_heartbeat(cx, node);

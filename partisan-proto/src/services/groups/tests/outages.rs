@@ -111,7 +111,6 @@ fn verdicts_from_an_isolation_are_unconfirmed_but_farewells_and_earlier_ones_are
 
     own.mark_recent_unconfirmed(at(30), Duration::from_secs(15));
     assert_eq!(own.dead_among(&states), [early, unconfirmed(late), farewell(left)]);
-    let [late, left] = [late, left].map(|it| RecordState { beat: it.beat + 3, ..it });
     assert_eq!(own.recently_departed(at(250), true), [late, left]);
     assert_eq!(own.recently_departed(at(250), false), [left]);
 }
@@ -130,18 +129,6 @@ fn a_challenge_extends_only_an_unconfirmed_verdict() {
         own.adopt_heartbeat(&later);
         own.apply(at(1), RecordPart::empty(later));
         assert_eq!(own.is_dead(lost.node), is_unconfirmed);
-    }
-}
-
-#[test]
-fn gossip_is_stale_if_a_live_node_would_have_a_higher_heartbeat_by_now() {
-    let mut own = records(1);
-    let lost = known(&records(2))[0];
-    own.mark_dead(at(0), &lost);
-    for (seconds, beat, is_stale) in
-        [(14, 2, false), (15, 2, true), (15, 3, false), (500, 4, true), (500, 5, false)]
-    {
-        assert_eq!(own.is_stale(at(seconds), &RecordState { beat, ..lost }), is_stale);
     }
 }
 
