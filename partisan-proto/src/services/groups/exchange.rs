@@ -58,7 +58,7 @@ pub(super) enum Task {
     SendHeartbeat(NodeId),
     /// Invite a new peer to compare, if this server still lacks its record.
     InviteUnknown(NodeId),
-    /// Send a heartbeat to one neighbor, because the latest one went to a node that is none.
+    /// Send a heartbeat to one neighbor, because the latest one went to a node that is not a neighbor.
     RefreshNeighbor,
     /// Refute the suspicion that a former peer must have about this node.
     Refute,

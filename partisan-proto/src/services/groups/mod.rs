@@ -66,13 +66,14 @@
 //! departures, so it recurs during a fast rolling restart.
 //!
 //! A node that returns from a partition can revive a dead one for some seconds, if it alone has that node's
-//! last heartbeat.
+//! last heartbeat. In a star, that can last until the next departure, or up to four minutes.
 //!
 //! A death without a witness still takes three to four minutes to notice in these cases:
 //!
 //! - Only one departure shows, as when a chain of static peers breaks.
 //! - Bulk data delays a link of the overlay by more than a second for all that time.
 //! - The observer has no neighbor.
+//! - Two servers of a star were connected only through their clients.
 //! - A remaining node has no group server of 0.1.9 or later. The clients of a star need none.
 //! - The dead node ran a release before 0.1.3, or was a client that died while no server of its star ran.
 //! - The dead node had been absent from a roll call in the minute before, and had then proved alive.
@@ -133,7 +134,8 @@
 //!
 //! After two departures within 15 s, the nodes hold a *roll call*: they tell each other to whom
 //! they are connected, and suspect each node that nobody names. In a star only the servers do so,
-//! after one of them has departed. A roll call waits while bulk data delays the `default` channel
+//! after a session
+//! between them has ended, or at the first departure after a revival. A roll call waits while bulk data delays the `default` channel
 //! of a link by more than a second.
 //!
 //! # A busy directory in a star

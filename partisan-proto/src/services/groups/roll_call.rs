@@ -117,7 +117,7 @@ impl RollCall {
         self.prompt();
     }
 
-    /// Notes that a higher heartbeat has revived a node that is no peer. It may be from before the node's
+    /// Notes that a higher heartbeat has revived a node that is not connected. It may be from before the node's
     /// death, and have been held up by a partition.
     pub(super) const fn on_revival(&mut self) {
         match self.is_hub {
