@@ -428,10 +428,9 @@ impl Node {
         }
     }
 
-    /// Whether a process has outlived a linked one only because of [`Node::on_processes_stopping`].
-    #[must_use]
-    pub fn is_spared(&self, process: Serial) -> bool {
-        self.optional.get().is_some_and(|it| it.processes.parents.is_spared(process))
+    /// The processes that have outlived a linked one only because of [`Node::on_processes_stopping`].
+    pub fn spared_parents(&self) -> impl Iterator<Item = Serial> {
+        self.optional.get().into_iter().flat_map(|it| it.processes.parents.spared())
     }
 
     /// The signal that asks a process to exit during a graceful shutdown. `None` if the process

@@ -256,8 +256,8 @@ impl ProcessHost {
         // A host's functions are synchronous, so only casts can be in flight here.
         let handler_of = |process| self.processes.get(&process)?.runner.running_handler();
         let traps_exits = |process| node.shutdown_signal(process).is_some();
-        let is_spared = |process| node.is_spared(process);
-        stop.observe_with(now, node.has_waiting_casts(), handler_of, traps_exits, is_spared);
+        let spared = node.spared_parents();
+        stop.observe_with(now, node.has_waiting_casts(), handler_of, traps_exits, spared);
 
         let has_unsent = node.has_unsent_calls() || node.has_unsent_broadcasts();
         let step = stop.poll(now, has_unsent);

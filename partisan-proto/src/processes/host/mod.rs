@@ -58,6 +58,7 @@ mod report_limit;
 mod retries;
 mod runner;
 mod sender;
+mod spared;
 mod stop;
 mod supervised;
 #[cfg(test)]

@@ -4,6 +4,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::Directory;
+use super::spared::SparedParents;
 use super::supervised::{SupervisedStops, Turn};
 use crate::interface::ProcessAct;
 use crate::processes::report::Report;
@@ -49,9 +50,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// those may need all the remaining time.
 ///
 /// A supervised process outlives the linked processes that it has spawned. It may be waiting for
-/// one while it holds a lock, so it is killed a fifth of the grace period before the deadline of
-/// the handlers, if any still runs, or else of the processes. It is killed at once if a handler of
-/// its own has outlasted the first phase.
+/// one while it holds a lock, so the time in which such a *spared* parent runs extends the processes'
+/// phase and each child's timeout. Spared parents end out of order, with `Shutdown`, when:
+///
+/// - a child's timeout expires for the first time,
+/// - a function, or a handler that the node waits for, runs at the limit of the first phase, or
+/// - supervisors stop waiting for handlers.
 ///
 /// The driver first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping). It
 /// reports each exit with [`Stop::on_ended`] and [`Stop::on_unfinished_handler`], calls
@@ -86,11 +90,7 @@ pub struct Stop {
     handlers: Option<Vec<(Serial, u64)>>,
     /// Those of them that may outlast `handlers_end_at`. `None` before that deadline.
     postponed: Option<Vec<(Serial, u64)>>,
-    /// The spared parents that are still to be killed. They were listed at `spared_listed_at`.
-    spared: Vec<Serial>,
-    spared_listed_at: Instant,
-    /// When the handlers were last searched for those of spared parents.
-    handlers_searched_at: Instant,
+    spared: SparedParents,
     /// How many handlers did not finish, and are not reported yet.
     cut_handlers: usize,
     /// While functions or such handlers are in flight: when to check them again.
@@ -134,11 +134,13 @@ pub enum StopStep {
 impl Stop {
     /// Begins a shutdown in which processes have `grace` to exit.
     pub(super) fn new(now: Instant, grace: Duration) -> Self {
+        let supervised_end_at = now + (grace - services_reserve(grace));
+        let until = now + max_in_flight_wait(grace);
         Self {
             grace,
             handlers_end_at: now + grace,
-            supervised_end_at: now + (grace - services_reserve(grace)),
-            until: now + max_in_flight_wait(grace),
+            supervised_end_at,
+            until,
             phase: Phase::Handlers,
             running: OrderedSet::new(),
             children: OrderedSet::new(),
@@ -148,9 +150,7 @@ impl Stop {
             pending_exit_requests: VecDeque::new(),
             handlers: None,
             postponed: None,
-            spared: Vec::new(),
-            spared_listed_at: now,
-            handlers_searched_at: now,
+            spared: SparedParents::new(until, supervised_end_at),
             cut_handlers: 0,
             next_poll: None,
             next_supervised_kill: None,
@@ -197,7 +197,8 @@ impl Stop {
 
     /// Takes over a supervisor's exit signal to its child, if that would cut a handler short.
     /// Returns whether it has: the driver then drops the act, and gets a [`StopStep::Ask`] instead.
-    /// Likewise it delays the kill of a nested supervisor by the wait for such handlers.
+    /// Likewise it delays the kill of a nested supervisor by the wait for such handlers, and
+    /// that of any child by the time of spared parents.
     /// `can_finish` says whether a process is an actor that does not trap exits.
     #[doc(hidden)]
     pub fn intercept(
@@ -214,8 +215,13 @@ impl Stop {
 
         let child = child.serial;
         let is_supervisor = self.children_of(child).next().is_some();
+        if *reason == ExitReason::Shutdown {
+            self.spared.begin_timeout(now, child);
+        }
         match reason {
-            ExitReason::Kill => self.supervised.extend_timeout(now, child),
+            ExitReason::Kill => {
+                self.spared.extend_timeout(now, child) || self.supervised.extend_timeout(now, child)
+            }
             ExitReason::Shutdown if is_supervisor => {
                 self.supervised.begin_timeout(now, child);
                 false
@@ -281,45 +287,43 @@ impl Stop {
     }
 
     /// Like [`Stop::observe`], but can also postpone the handlers of children that trap exits,
-    /// and end the processes for which [`Node::is_spared`](crate::Node::is_spared) holds.
+    /// and end the [`Node::spared_parents`](crate::Node::spared_parents).
     pub fn observe_with(
         &mut self,
         now: Instant,
         has_functions: bool,
         handler_of: impl Fn(Serial) -> Option<u64>,
         traps_exits: impl Fn(Serial) -> bool,
-        is_spared: impl Fn(Serial) -> bool,
+        mut spared: impl Iterator<Item = Serial>,
     ) {
-        if self.spared_end_at().is_some_and(|at| at <= now) {
-            self.spared = self.running.iter().copied().filter(|it| is_spared(*it)).collect();
-            self.spared_listed_at = now;
-        }
-
         let is_running =
             |(process, handler): &(Serial, u64)| handler_of(*process) == Some(*handler);
-        if self.phase == Phase::Processes && now >= self.handlers_searched_at + POLL_INTERVAL {
-            let stuck =
-                self.handlers.iter().flatten().filter(|it| is_spared(it.0) && is_running(it));
-            self.spared.extend(stuck.map(|(process, _)| *process));
-            self.handlers_searched_at = now;
-        }
         if now >= self.handlers_end_at && self.postponed.is_none() {
             self.handlers.iter_mut().for_each(|handlers| handlers.retain(is_running));
-            self.postponed = Some(self.take_postponable(traps_exits));
+            self.postponed = Some(self.take_postponable(&traps_exits));
         }
         if let Some(postponed) = &mut self.postponed {
             while postponed.pop_if(|handler| !is_running(handler)).is_some() {}
         }
         self.observe(now, has_functions, &handler_of);
+
+        if self.phase == Phase::Processes {
+            let parent = spared.find(|parent| self.running.contains(parent));
+            let delay = self.spared.observe(now, parent, || {
+                // A parent's own handler may well be serving a sibling that saves.
+                let spared = OrderedSet::from_iter(spared.chain(parent));
+                let is_awaited = |it: &Serial| {
+                    handler_of(*it).is_some() && !traps_exits(*it) && !spared.contains(it)
+                };
+                self.next_poll.is_some() || self.running.iter().any(is_awaited)
+            });
+            self.extend_processes(delay);
+        }
     }
 
-    /// When the spared parents are killed. A wait for a stuck handler is still moving that time.
-    fn spared_end_at(&self) -> Option<Instant> {
-        let has_handlers = self.handlers.as_ref().is_some_and(|it| !it.is_empty());
-        let deadline = if has_handlers { self.handlers_end_at } else { self.until };
-        let at = Instant::ZERO + deadline.since(Instant::ZERO + self.grace / 5);
-        let is_fixed = self.phase == Phase::Processes && !self.supervised.is_waiting();
-        (is_fixed && self.spared_listed_at < at).then_some(at)
+    /// Lengthens the processes' phase, within the limit of the whole shutdown.
+    fn extend_processes(&mut self, by: Duration) {
+        self.until = (self.until + by).min(self.supervised_end_at + self.grace).max(self.until);
     }
 
     /// Takes the overdue handlers of children that trap exits, unless others may need their time.
@@ -386,9 +390,9 @@ impl Stop {
             self.until = now + self.grace;
         }
 
-        let extended = self.until + self.supervised.take_wait(now);
+        let wait = self.supervised.take_wait(now);
         if self.phase == Phase::Processes {
-            self.until = extended.min(self.supervised_end_at + self.grace).max(self.until);
+            self.extend_processes(wait);
             self.supervised.end_turns(now);
         }
 
@@ -434,9 +438,18 @@ impl Stop {
         self.poll(now, has_unsent)
     }
 
-    /// A nested supervisor, a spared parent or a handler that has outlasted its own deadline.
+    /// A child, a spared parent or a handler that has outlasted its own deadline.
     fn next_to_kill(&mut self, now: Instant) -> Option<Serial> {
-        while let Some(process) = self.supervised.pop_overdue(now).or_else(|| self.spared.pop()) {
+        if let Some(parent) = self.spared.overdue_parent(now).filter(|it| self.running.contains(it))
+        {
+            return Some(parent);
+        }
+        while let Some(child) = self.spared.pop_overdue_child(now) {
+            if self.running.contains(&child) && !self.supervised.extend_timeout(now, child) {
+                return Some(child);
+            }
+        }
+        while let Some(process) = self.supervised.pop_overdue(now) {
             if self.running.contains(&process) {
                 return Some(process);
             }
@@ -448,9 +461,8 @@ impl Stop {
             true => Some(self.supervised_end_at),
             false => self.supervised.next_timeout(),
         };
-        let spared_end_at =
-            self.spared_end_at().filter(|at| now < *at && !self.children.is_empty());
-        let deadlines = [next_kill, has_postponed.then_some(postponed_end_at), spared_end_at];
+        let deadlines =
+            [next_kill, has_postponed.then_some(postponed_end_at), self.spared.next_deadline()];
         self.next_supervised_kill = deadlines.into_iter().flatten().min();
 
         if now >= self.supervised_end_at

@@ -29,11 +29,16 @@ impl Parents {
         self.is_stopping = true;
     }
 
-    pub(crate) fn is_spared(&self, process: Serial) -> bool {
+    pub(crate) fn spared(&self) -> impl Iterator<Item = Serial> {
+        self.spared.iter().copied()
+    }
+
+    pub(super) fn is_spared(&self, process: Serial) -> bool {
         self.spared.contains(&process)
     }
 
     pub(super) fn on_exit(&mut self, process: Serial, reason: &ExitReason) {
+        self.spared.remove(&process);
         if reason.is_normal() {
             return;
         }

@@ -111,8 +111,7 @@ impl EventLoop {
         let has_functions = has_functions || self.core.has_waiting_casts();
         let handler_of = |process| self.processes.state(process)?.running_handler();
         let traps_exits = |process| self.core.shutdown_signal(process).is_some();
-        let is_spared = |process| self.core.is_spared(process);
-        stop.observe_with(now, has_functions, handler_of, traps_exits, is_spared);
+        stop.observe_with(now, has_functions, handler_of, traps_exits, self.core.spared_parents());
         let has_unsent_calls =
             self.driver.calls.has_unsent(self.core.routes()) || self.core.has_unsent_calls();
         let step = stop.poll(now, has_unsent_calls || self.core.has_unsent_broadcasts());

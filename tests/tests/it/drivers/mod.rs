@@ -119,6 +119,10 @@ mod stuck_without_helper {
     in_virtual_time!(stuck_without_helper);
 }
 
+mod hurried_without_helper {
+    in_virtual_time!(hurried_without_helper);
+}
+
 mod blocked_without_helper {
     in_virtual_time!(blocked_without_helper);
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use partisan_proto::processes::behaviour::supervisor::{Backoff, Strategy};
+use partisan_proto::processes::behaviour::supervisor::{Backoff, Shutdown, Strategy};
 use partisan_proto::processes::behaviour::{
     AsyncContext, AsyncServer, AsyncServerProcess, ChildSpec, Protocol, ServerRef, Supervisor,
     SupervisorProcess,
@@ -209,14 +209,33 @@ pub(super) fn linked_helper(_: [NodeId; 3], log: &Log) -> Case {
     case(supervisor, true, &["ready", "replied"])
 }
 
-/// A parent that is stuck without its linked process is ended in time for a sibling that waits for it.
+/// A parent that is stuck without its linked process takes none of the grace period from a sibling that waits for it.
 pub(super) fn stuck_without_helper(_: [NodeId; 3], log: &Log) -> Case {
     let stall = Step::Cast("database".into(), vec![Step::Sleep(HOUR)]);
-    let save = vec![stall, Step::Call("database".into()), Step::Sleep(MOMENT), say("saved")];
+    let save = vec![stall, Step::Call("database".into()), Step::Sleep(98 * MOMENT), say("saved")];
     let supervisor = Supervisor::new(Strategy::OneForOne)
         .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
         .child(Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save));
     case(supervisor, true, &["ready", "failed", "saved"])
+}
+
+/// Like [`stuck_without_helper`], for a sibling with a short timeout. That timeout still ends it.
+pub(super) fn hurried_without_helper(_: [NodeId; 3], log: &Log) -> Case {
+    let stall = Step::Cast("database".into(), vec![Step::Sleep(HOUR)]);
+    let save = vec![
+        stall,
+        Step::Call("database".into()),
+        Step::Sleep(9 * MOMENT),
+        say("saved"),
+        Step::Sleep(2 * MOMENT),
+        say("late"),
+    ];
+    let store = Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save);
+    let supervisor = Supervisor::new(Strategy::OneForOne)
+        .child(Worker::child(log, "first", vec![], vec![say("last")]))
+        .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
+        .child(store.shutdown(Shutdown::After(10 * MOMENT)));
+    case(supervisor, true, &["ready", "failed", "saved", "last"])
 }
 
 /// Like [`stuck_without_helper`], for a sibling whose handler is already waiting.
