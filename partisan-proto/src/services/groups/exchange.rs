@@ -418,6 +418,7 @@ impl GroupServer {
                 self.apply(cx, RecordPart::empty(RecordState { beat, version, ..own }));
             }
         }
+        self.renew_suspicions(cx);
 
         if !is_answer {
             let is_answer = true;
@@ -523,6 +524,7 @@ impl GroupServer {
                 self.gaps.on_progress(cx.now(), node, more);
             }
         }
+        self.renew_suspicions(cx);
         if has_new_changes {
             self.repair(cx, Some(from));
         }

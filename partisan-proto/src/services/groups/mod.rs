@@ -74,7 +74,8 @@
 //! - Bulk data delays a link of the overlay by more than a second for all that time.
 //! - The observer has no neighbor.
 //! - Two servers of a star were connected only through their clients.
-//! - A remaining node has no group server of 0.1.9 or later. The clients of a star need none.
+//! - The remaining group servers of 0.1.9 or later are connected only through other nodes, or one of those nodes
+//!   has none for a neighbor, or does not list its [links](crate::driver::built_in::BROADCAST_TREE).
 //! - The dead node ran a release before 0.1.3, or was a client that died while no server of its star ran.
 //! - The dead node had been absent from a roll call in the minute before, and had then proved alive.
 //!

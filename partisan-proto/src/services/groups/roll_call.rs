@@ -10,18 +10,25 @@
 //! - Each message says how many ticks are left, so calls that overlap merge, and every call ends.
 //! - Bulk data can delay both a name and a refutation by any time. So each server probes its partners, and one
 //!   late answer voids the call for all. It is repeated while any node is absent.
-//! - Nodes before 0.1.9 and those without a group server take no part. Live nodes behind them would be
-//!   absent, and nobody probes their links. So they void the call too.
+//! - Nodes before 0.1.9 and those without a group server take no part, so live nodes behind them would be
+//!   absent. A server therefore asks such a *silent* peer for its neighbors. Their names spread as *required*, and
+//!   the call is void unless they are all present.
 //! - In a star only the hubs take part, after a session between two of them has ended, or at the first
-//!   departure after a revival.
+//!   departure after a revival. Their clients are silent peers.
 //! - In a full mesh a server asks only one peer, because each node is a witness of all others.
 
 use alloc::vec::Vec;
 
+use super::GroupServer;
+use super::exchange::next_in_turn;
 use super::messages::{MemberMessage, is_gossip_name};
 use super::records::{Change, MAX_RECORDS};
+use super::suspicion::Cause;
+use crate::interface::Server;
+use crate::node::built_in::{BROADCAST_TREE, TreePart};
+use crate::processes::ActorContext;
 use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::{Duration, Instant, NodeId};
+use crate::types::{Duration, Instant, NodeId, ProcessName, read_whole, write_whole};
 
 /// How long a roll call waits for the witnesses' verdicts, and for the overlay to replace lost neighbors.
 pub(super) const START_DELAY: Duration = Duration::from_secs(2);
@@ -38,16 +45,16 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBE_TTL: Duration = Duration::from_secs(60);
 /// Spreads like a name, and says that some link is congested.
 const CONGESTED: ShortId = [0xff; 4];
-/// Spreads like a name, and says that some node takes no part.
-const INCOMPLETE: ShortId = [0xfe; 4];
-/// The ticks after which a peer that has sent no names takes no part.
-const ANSWER_TICKS: u8 = 5;
-/// How often an incomplete call is repeated, because the silent node may only have been starting.
+/// The bit in the first byte of a name that makes it required.
+const REQUIRED: u8 = 0x80;
+/// The ticks after which a peer that has sent no names is silent.
+const ANSWER_TICKS: u8 = 3;
+/// How often an incomplete call is repeated, because the overlay may still have been changing.
 const MAX_REPEATS: u8 = 2;
 /// The maximum number of names in one message.
 const MAX_NAMES: usize = 4_096;
 
-/// Half of a node's identifier. After a collision, a dead node is left to the expiry of its heartbeat.
+/// 31 bits of a node's identifier. After a collision, a dead node is left to the expiry of its heartbeat.
 pub(super) type ShortId = [u8; 4];
 
 /// One server's part in roll calls.
@@ -81,6 +88,8 @@ struct Call {
     /// The peers that were asked early enough to take part, each with the ticks that were left.
     asked: OrderedMap<NodeId, u8>,
     answered: OrderedSet<NodeId>,
+    /// The silent peers, by the number of the request for their neighbors.
+    requests: OrderedMap<u64, NodeId>,
 }
 
 impl RollCall {
@@ -143,18 +152,17 @@ impl RollCall {
         }
     }
 
-    /// Takes a partner's names, and joins its call unless too little of that is left to hear from everybody.
-    pub(super) fn on_names(
-        &mut self,
-        from: NodeId,
-        ticks_left: u8,
-        names: Vec<ShortId>,
-        expected: Vec<NodeId>,
-    ) {
-        if self.call.is_none() && (TICKS / 2..TICKS).contains(&ticks_left) {
-            self.is_due = false;
-            self.call = Some(Call { ticks_left, expected, ..Call::default() });
-        }
+    /// Whether this server has no call, and enough of a partner's is left to hear from everybody.
+    pub(super) fn can_join(&self, ticks_left: u8) -> bool {
+        self.call.is_none() && (TICKS / 2..TICKS).contains(&ticks_left)
+    }
+
+    pub(super) fn join(&mut self, ticks_left: u8, expected: Vec<NodeId>) {
+        self.is_due = false;
+        self.call = Some(Call { ticks_left, expected, ..Call::default() });
+    }
+
+    pub(super) fn on_names(&mut self, from: NodeId, names: Vec<ShortId>) {
         if let Some(call) = &mut self.call {
             call.answered.insert(from);
             call.add(names.into_iter());
@@ -162,7 +170,7 @@ impl RollCall {
     }
 
     /// The peers that have sent names in this call.
-    pub(super) fn callers(&self) -> impl Iterator<Item = NodeId> {
+    fn callers(&self) -> impl Iterator<Item = NodeId> {
         self.call.iter().flat_map(|call| call.answered.iter().copied())
     }
 
@@ -180,18 +188,32 @@ impl RollCall {
         due
     }
 
-    /// Checks before a tick that these peers take part.
-    pub(super) fn expect_names(&mut self, peers: &[NodeId]) {
+    /// Checks before a tick that these peers take part. `ask` requests the neighbors of a silent one, and returns
+    /// the number of that request.
+    pub(super) fn expect_names(&mut self, peers: &[NodeId], mut ask: impl FnMut(NodeId) -> u64) {
         let Some(call) = &mut self.call else { return };
-        for peer in peers {
-            if call.ticks_left > TICKS / 2 {
-                call.asked.entry(*peer).or_insert(call.ticks_left);
+        for &peer in peers {
+            if call.ticks_left >= TICKS / 2 {
+                call.asked.entry(peer).or_insert(call.ticks_left);
             }
-            let is_overdue =
-                call.asked.get(peer).is_some_and(|it| it - call.ticks_left >= ANSWER_TICKS);
-            if is_overdue && !call.answered.contains(peer) {
-                call.add([INCOMPLETE].into_iter());
+            let is_due = call.asked.get(&peer) == Some(&(call.ticks_left + ANSWER_TICKS));
+            if is_due && !call.answered.contains(&peer) {
+                call.add([required(reply_of(peer))].into_iter());
+                call.requests.insert(ask(peer), peer);
             }
+        }
+    }
+
+    /// Takes the reply to a request, if that was for the neighbors of a silent peer.
+    pub(super) fn on_reply(&mut self, request: u64, reply: &[u8]) {
+        if let Some(call) = &mut self.call
+            && let Some(peer) = call.requests.remove(&request)
+            && let Ok(TreePart { eager, lazy }) = read_whole(reply)
+            // A node that has seen no broadcast lists nobody.
+            && eager.len() + lazy.len() > 0
+        {
+            let neighbors = eager.into_iter().chain(lazy).map(|node| required(short_id(node)));
+            call.add(neighbors.chain([reply_of(peer)]));
         }
     }
 
@@ -226,12 +248,11 @@ impl RollCall {
         let Some(call) = self.call.take_if(|call| call.ticks_left == 0) else { return Vec::new() };
         let is_absent = |node: &NodeId| !call.present.contains(&short_id(*node));
         self.reported.retain(|node, at| is_absent(node) && now.since(*at) < MIN_SUSPICION_INTERVAL);
+        let is_incomplete = !call.is_complete();
         let mut absent = call.expected;
         absent.retain(|node| is_absent(node) && !self.reported.contains_key(node));
 
         let is_congested = call.present.contains(&CONGESTED);
-        let is_incomplete =
-            call.present.contains(&INCOMPLETE) || (call.answered.is_empty() && !self.is_hub);
         let is_repeated =
             !absent.is_empty() && (is_congested || (is_incomplete && self.repeats_left > 0));
         self.repeats_left -= u8::from(is_repeated && !is_congested);
@@ -250,12 +271,83 @@ impl RollCall {
 }
 
 impl Call {
+    /// Whether this server had a peer to ask, and no live node can be hidden behind a silent one.
+    fn is_complete(&self) -> bool {
+        let is_present =
+            |&[first, b, c, d]: &ShortId| self.present.contains(&[first & !REQUIRED, b, c, d]);
+        !self.asked.is_empty() && self.log.iter().all(is_present)
+    }
+
     fn add(&mut self, names: impl Iterator<Item = ShortId>) {
         let capacity = MAX_RECORDS - self.log.len();
         self.log.extend(names.filter(|name| self.present.insert(*name)).take(capacity));
     }
 }
 
+impl GroupServer {
+    /// The nodes that a roll call has to find. The client of a star leaves them to its hubs.
+    pub(super) fn nodes_to_call(&self, cx: &ActorContext<'_>) -> Vec<NodeId> {
+        let me = cx.me().node;
+        if !self.is_hub(me) && self.connected.keys().any(|node| self.is_hub(*node)) {
+            return Vec::new();
+        }
+        let nodes = self.records.states().map(|state| state.node);
+        nodes.filter(|node| *node != me && !self.connected.contains_key(node)).collect()
+    }
+
+    /// Sends the next messages of the roll call, and at its end suspects the absent nodes.
+    pub(super) fn continue_roll_call(&mut self, cx: &mut ActorContext<'_>) {
+        let me = cx.me().node;
+        if self.connected.is_empty() {
+            return self.roll_call.postpone();
+        }
+
+        let mut peers = Vec::from_iter(self.connected.keys().copied());
+        peers.retain(|node| self.is_settled(cx.now(), *node));
+        let mut partners = Vec::from_iter(self.neighbors(cx.now()));
+        if self.is_hub(me) {
+            partners.retain(|node| self.digests.servers.contains(node));
+        } else if !self.is_partial {
+            partners = Vec::from_iter(self.roll_call.callers().filter(|it| partners.contains(it)));
+            if partners.is_empty() {
+                partners.extend(next_in_turn(me, self.compared, self.neighbors(cx.now())));
+            }
+            peers.clone_from(&partners);
+        }
+
+        // Servers of all releases answer this request.
+        for partner in self.roll_call.probe(cx.now(), &partners) {
+            self.request_records(cx, partner, &[]);
+        }
+        self.roll_call.expect_names(&peers, |peer| request_neighbors(cx, peer));
+        let witnessed = self.connected.keys().copied().chain([me]);
+        for (partner, message) in self.roll_call.tick(witnessed, &partners) {
+            Self::send(cx, partner, message.write());
+        }
+
+        for node in self.roll_call.finish(cx.now()) {
+            self.suspect_indirectly(cx, node, Cause::NoWitness, Duration::ZERO);
+        }
+    }
+}
+
+/// Asks a node for the links on which a challenge would travel. It needs no group server to reply.
+fn request_neighbors(cx: &mut ActorContext<'_>, node: NodeId) -> u64 {
+    let function = ProcessName::new(BROADCAST_TREE).expect("the constant name is valid");
+    let root = write_whole(&node).unwrap_or_default();
+    cx.call(Server::Function(node, function), root, Some(TICK * TICKS.into()))
+}
+
 const fn short_id(node: NodeId) -> ShortId {
-    (node.as_u64() as u32).to_be_bytes()
+    (node.as_u64() as u32 & (u32::MAX >> 1)).to_be_bytes()
+}
+
+/// A name that is present once a silent node has listed its neighbors.
+const fn reply_of(node: NodeId) -> ShortId {
+    short_id(NodeId::from_u64(!node.as_u64()))
+}
+
+const fn required(mut name: ShortId) -> ShortId {
+    name[0] |= REQUIRED;
+    name
 }

@@ -268,7 +268,10 @@ impl GroupServer {
             MemberMessage::Challenge(state) => self.on_challenge(cx, &state),
             MemberMessage::Search { state, responders } => self.on_search(cx, &state, responders),
             MemberMessage::Present { ticks_left, names } => {
-                self.roll_call.on_names(from, ticks_left, names, self.nodes_to_call(cx));
+                if self.roll_call.can_join(ticks_left) {
+                    self.roll_call.join(ticks_left, self.nodes_to_call(cx));
+                }
+                self.roll_call.on_names(from, names);
             }
             MemberMessage::AskDeparted => {
                 // A server that is catching up may still have to revise its own verdicts.
@@ -690,7 +693,10 @@ impl GenServer for GroupServer {
                 cx.await_members(Some(version));
             }
 
-            Info::Signal(Signal::Answer { number, result }) => self.on_tags(cx, number, result),
+            Info::Signal(Signal::Answer { number, result: Ok(reply) }) => {
+                self.roll_call.on_reply(number, &reply);
+                self.on_tags(cx, number, &reply);
+            }
             Info::Signal(Signal::Reach(news)) => self.on_reach(cx, news),
             Info::Signal(Signal::NodeUp { instance, .. }) => self.on_node_up(cx, instance.node),
             Info::Signal(Signal::NodeDown { instance, reason }) => {

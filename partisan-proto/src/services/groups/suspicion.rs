@@ -84,6 +84,7 @@ pub(super) struct Suspicions {
 struct Suspicion {
     /// The record of the node at the end of the session.
     state: RecordState,
+    began_at: Instant,
     /// Whether any server has challenged the node since the session ended.
     is_challenged: bool,
     /// Whether this server has broadcast a heartbeat since the session ended.
@@ -131,9 +132,10 @@ impl Cause {
 }
 
 impl Suspicion {
-    const fn new(state: RecordState, cause: Cause) -> Self {
+    const fn new(now: Instant, state: RecordState, cause: Cause) -> Self {
         Self {
             state,
+            began_at: now,
             is_challenged: false,
             has_sent_heartbeat: false,
             is_declared_dead: false,
@@ -146,6 +148,23 @@ impl Suspicion {
     /// Whether a second suspicion with this cause would reach its verdict no sooner.
     fn covers(&self, cause: Cause) -> bool {
         !self.is_refuted && (self.cause != Cause::NoWitness || cause == Cause::NoWitness)
+    }
+
+    /// How soon a witness repeats a verdict whose heartbeat is too low. The one with the highest heartbeat goes
+    /// first, because its verdict makes those of the others needless.
+    fn correction_delay(&self, cx: &ActorContext<'_>, lost: &RecordState) -> Option<Duration> {
+        let has_had_time =
+            self.is_challenged && cx.now().since(self.began_at) >= suspicion_timeout(cx);
+        if !has_had_time
+            || self.is_indirect()
+            || self.is_refuted
+            || self.state.server != lost.server
+            || lost.beat == 0
+        {
+            return None;
+        }
+        let lead = self.state.beat.saturating_sub(lost.beat);
+        cx.rtt().exchange(8 * SLOT).checked_div(lead.try_into().ok()?)
     }
 
     const fn is_indirect(&self) -> bool {
@@ -260,7 +279,7 @@ impl GroupServer {
 
         debug!(cx, "node suspected", peer = node, reason = reason);
         self.probes.on_node_down(state);
-        self.suspicions.by_node.insert(node, Suspicion::new(state, Cause::SessionEnded));
+        self.suspicions.by_node.insert(node, Suspicion::new(cx.now(), state, Cause::SessionEnded));
 
         let stagger = stagger(cx, node, self.connected.len());
         self.schedule(cx, RECONNECT_DELAY, Task::Refute);
@@ -296,54 +315,20 @@ impl GroupServer {
         }
 
         debug!(cx, "node suspected", peer = node, reason = Variant(&cause));
-        self.suspicions.by_node.insert(node, Suspicion::new(state, cause));
+        self.suspicions.by_node.insert(node, Suspicion::new(cx.now(), state, cause));
 
         let stagger = stagger(cx, node, self.records.states().count());
         self.schedule(cx, delay + stagger, Task::LastChallenge(state));
         self.set_timer(cx, delay + stagger + cause.timeout(cx), Task::SuspicionTimeout(state));
     }
 
-    /// The nodes that a roll call has to find. The client of a star leaves them to its hubs.
-    pub(super) fn nodes_to_call(&self, cx: &ActorContext<'_>) -> Vec<NodeId> {
-        let me = cx.me().node;
-        if !self.is_hub(me) && self.connected.keys().any(|node| self.is_hub(*node)) {
-            return Vec::new();
-        }
-        let nodes = self.records.states().map(|state| state.node);
-        nodes.filter(|node| *node != me && !self.connected.contains_key(node)).collect()
-    }
-
-    /// Sends the next messages of the roll call, and at its end suspects the absent nodes.
-    pub(super) fn continue_roll_call(&mut self, cx: &mut ActorContext<'_>) {
-        let me = cx.me().node;
-        if self.connected.is_empty() {
-            return self.roll_call.postpone();
-        }
-        let is_hub = self.is_hub(me);
-        let mut peers = Vec::from_iter(self.connected.keys().copied());
-        peers.retain(|it| {
-            self.is_settled(cx.now(), *it) && (!is_hub || self.digests.servers.contains(it))
+    /// Restarts the suspicions without a witness that gossip has outdated. They are too long to run out first.
+    pub(super) fn renew_suspicions(&mut self, cx: &mut ActorContext<'_>) {
+        let outdated = self.suspicions.by_node.values().filter(|it| {
+            it.cause == Cause::NoWitness && !it.is_refuted && self.records.has_fresher(&it.state)
         });
-        let mut partners = peers.clone();
-        partners.retain(|node| self.records.state(*node).is_some());
-        if !self.is_partial {
-            partners = Vec::from_iter(self.roll_call.callers().filter(|it| partners.contains(it)));
-            if partners.is_empty() {
-                partners.extend(next_in_turn(me, self.compared, self.neighbors(cx.now())));
-            }
-            peers.clone_from(&partners);
-        }
-
-        // Servers of all releases answer this request.
-        for partner in self.roll_call.probe(cx.now(), &partners) {
-            self.request_records(cx, partner, &[]);
-        }
-        self.roll_call.expect_names(&peers);
-        let witnessed = self.connected.keys().copied().chain([me]);
-        for (partner, message) in self.roll_call.tick(witnessed, &partners) {
-            Self::send(cx, partner, message.write());
-        }
-        for node in self.roll_call.finish(cx.now()) {
+        for node in Vec::from_iter(outdated.map(|it| it.state.node)) {
+            self.suspicions.by_node.remove(&node);
             self.suspect_indirectly(cx, node, Cause::NoWitness, Duration::ZERO);
         }
     }
@@ -541,6 +526,10 @@ impl GroupServer {
 
         if let Some(suspicion) = self.suspicions.by_node.get_mut(&node) {
             suspicion.is_declared_dead = true;
+            if let Some(delay) = suspicion.correction_delay(cx, &lost) {
+                let task = Task::SuspicionTimeout(suspicion.state);
+                self.set_timer(cx, delay, task);
+            }
         }
     }
 

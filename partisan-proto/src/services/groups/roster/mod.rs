@@ -42,8 +42,8 @@ use crate::processes::retry::Retry;
 use crate::processes::{ActorContext, Offer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    CallError, ChannelId, Duration, Instant, Member, NodeId, ProcessId, ProcessName, ReplyTo,
-    Serial, read_whole,
+    ChannelId, Duration, Instant, Member, NodeId, ProcessId, ProcessName, ReplyTo, Serial,
+    read_whole,
 };
 
 /// The hidden group. Earlier releases do not reserve it, so it has a name that no program has.
@@ -256,14 +256,9 @@ impl GroupServer {
         roster.tags_call = Some(cx.call(server, Bytes::new(), None));
     }
 
-    pub(super) fn on_tags(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        call: u64,
-        answer: Result<Bytes, CallError>,
-    ) {
+    pub(super) fn on_tags(&mut self, cx: &mut ActorContext<'_>, call: u64, reply: &[u8]) {
         if let Some(roster) = self.roster.as_mut().filter(|it| it.tags_call == Some(call))
-            && let Some(tags) = answer.ok().and_then(|tags| read_whole(&tags).ok())
+            && let Ok(tags) = read_whole(reply)
         {
             roster.tags = Some(tags);
             self.publish_entry(cx);

@@ -4,6 +4,8 @@ use super::super::messages::{MemberMessage, gossip_name};
 use super::super::records::{MAX_RECORDS, farewell, unconfirmed};
 use super::super::roll_call::RollCall;
 use super::*;
+use crate::node::built_in::TreePart;
+use crate::types::write_whole;
 
 fn node(number: u64) -> NodeId {
     NodeId::from_u64(number)
@@ -13,13 +15,18 @@ fn departure(number: u64) -> Change {
     Change { place: gossip_name(node(number)), process: process(number, 1), joined: false }
 }
 
+fn join(call: &mut RollCall, caller: NodeId, names: Vec<[u8; 4]>, expected: Vec<NodeId>) {
+    call.join(15, expected);
+    call.on_names(caller, names);
+}
+
 /// Runs an open call to its end, as node 1 with the partner 2. Returns how many names it has sent, and who
 /// is absent.
 fn complete(call: &mut RollCall, now: Instant) -> (usize, Vec<NodeId>) {
     let mut count = 0;
     let mut absent = Vec::new();
     while call.is_open() {
-        call.expect_names(&[node(2)]);
+        call.expect_names(&[node(2)], NodeId::as_u64);
         for (_, message) in call.tick([node(1), node(2)].into_iter(), &[node(2)]) {
             let MemberMessage::Present { names, .. } = message else { panic!("{message:?}") };
             count += names.len();
@@ -56,7 +63,7 @@ fn a_hub_calls_the_roll_only_after_it_may_have_lost_its_path_to_another_server()
 
     call.on_server_down();
     assert!(call.is_due());
-    call.on_names(node(2), 15, vec![], vec![node(4)]);
+    join(&mut call, node(2), vec![], vec![node(4)]);
     assert_eq!(complete(&mut call, at(0)).1, [node(4)]);
 }
 
@@ -64,7 +71,7 @@ fn a_hub_calls_the_roll_only_after_it_may_have_lost_its_path_to_another_server()
 fn a_node_that_nobody_names_is_reported_at_most_once_a_minute() {
     let mut call = RollCall::default();
     for (seconds, absent) in [(0, vec![node(4)]), (59, vec![]), (60, vec![node(4)])] {
-        call.on_names(node(2), 15, vec![[0, 0, 0, 3]], vec![node(3), node(4)]);
+        join(&mut call, node(2), vec![[0, 0, 0, 3]], vec![node(3), node(4)]);
         assert_eq!(complete(&mut call, at(seconds)), (3, absent));
     }
 }
@@ -72,8 +79,7 @@ fn a_node_that_nobody_names_is_reported_at_most_once_a_minute() {
 #[test]
 fn a_roll_call_that_is_late_or_unanswered_reports_nobody() {
     let mut call = RollCall::default();
-    call.on_names(node(2), 7, vec![], vec![node(4)]);
-    assert!(!call.is_open());
+    assert!(call.can_join(8) && !call.can_join(7));
 
     call.on_revival();
     call.begin(vec![node(4)]);
@@ -84,7 +90,7 @@ fn a_roll_call_that_is_late_or_unanswered_reports_nobody() {
 fn a_roll_call_is_repeated_while_a_link_is_congested() {
     let mut call = RollCall::default();
     for is_congested in [true, false] {
-        call.on_names(node(2), 15, vec![], vec![node(4)]);
+        join(&mut call, node(2), vec![], vec![node(4)]);
         assert_eq!(call.probe(at(0), &[node(2)]), [node(2)]);
         assert_eq!(call.probe(at(is_congested.into()), &[node(2)]), []);
         call.end_probe(node(2));
@@ -97,7 +103,7 @@ fn a_roll_call_is_repeated_while_a_link_is_congested() {
 #[test]
 fn a_roll_call_keeps_no_more_names_than_there_can_be_records() {
     let mut call = RollCall::default();
-    call.on_names(node(2), 15, (0..=MAX_RECORDS as u32).map(u32::to_be_bytes).collect(), vec![]);
+    join(&mut call, node(2), (0..=MAX_RECORDS as u32).map(u32::to_be_bytes).collect(), vec![]);
     assert_eq!(complete(&mut call, at(0)).0, MAX_RECORDS);
 }
 
@@ -150,10 +156,10 @@ fn only_a_sign_of_life_outdates_a_verdict() {
 #[test]
 fn a_node_that_departs_during_a_roll_call_is_not_exempt_from_the_next() {
     let mut call = RollCall::default();
-    call.on_names(node(2), 15, vec![], vec![node(4)]);
+    join(&mut call, node(2), vec![], vec![node(4)]);
     call.on_change(at(0), &departure(4));
     assert_eq!(complete(&mut call, at(0)).1, []);
-    call.on_names(node(2), 15, vec![], vec![node(4)]);
+    join(&mut call, node(2), vec![], vec![node(4)]);
     assert_eq!(complete(&mut call, at(9)).1, [node(4)]);
 }
 
@@ -162,9 +168,26 @@ fn a_silent_partner_voids_a_roll_call_which_is_repeated_twice() {
     let mut call = RollCall::default();
     call.on_revival();
     for is_repeated in [true, true, false, false] {
-        call.on_names(node(3), 15, vec![], vec![node(4)]);
+        join(&mut call, node(3), vec![], vec![node(4)]);
         assert_eq!(complete(&mut call, at(0)).1, []);
         assert_eq!(call.is_due(), is_repeated);
+    }
+}
+
+#[test]
+fn a_silent_peer_voids_no_roll_call_if_all_its_neighbors_are_present() {
+    for (neighbors, absent) in [(vec![1, 3], vec![node(4)]), (vec![1, 5], vec![]), (vec![], vec![])]
+    {
+        let mut call = RollCall::default();
+        join(&mut call, node(3), vec![[0, 0, 0, 3]], vec![node(4)]);
+        for _ in 0..4 {
+            call.expect_names(&[node(2)], |_| 7);
+            call.tick([].into_iter(), &[]);
+        }
+
+        let links = TreePart { eager: vec![], lazy: neighbors.into_iter().map(node).collect() };
+        call.on_reply(7, &write_whole(&links).unwrap());
+        assert_eq!(complete(&mut call, at(0)).1, absent);
     }
 }
 

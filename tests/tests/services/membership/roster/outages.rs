@@ -37,12 +37,15 @@ fn a_node_whose_link_flaps_fails_nobody_else() {
 #[test]
 #[ignore = "long tier"]
 fn the_rosters_are_soon_right_after_most_nodes_stop_at_once() {
-    run(async |simulation| {
-        let nodes = Deployment::start(&simulation, Manager::HyParView, 30, |_| true).await;
-        pass(20 * SECOND).await;
-        join_all((6..30).map(|it| simulation.stop(id(it)))).await;
-        nodes.settle(MAX_DELAY).await.unwrap();
-    });
+    for latency in [ms(1), ms(150)] {
+        run(async |simulation| {
+            _ = simulation.network().clone().latency(latency, latency);
+            let nodes = Deployment::start(&simulation, Manager::HyParView, 30, |_| true).await;
+            pass(20 * SECOND).await;
+            join_all((6..30).map(|it| simulation.stop(id(it)))).await;
+            nodes.settle(MAX_DELAY).await.unwrap();
+        });
+    }
 }
 
 #[test]
@@ -68,6 +71,22 @@ fn a_roll_call_fails_no_live_node_on_slow_or_full_links() {
             assert_eq!(departures, [], "{latency} ms");
         });
     }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_server_fails_no_client_that_it_reaches_only_through_a_full_link() {
+    run(async |simulation| {
+        simulation.network().cut(id(0), id(3));
+        let nodes = Deployment::start(&simulation, Manager::Star, 4, |_| true).await;
+        nodes.settle(MINUTE).await.unwrap();
+        pass(20 * SECOND).await;
+
+        // The only path that remains is 0, 2, 1, 3.
+        simulation.network().cut(id(0), id(1));
+        simulation.flood(id(2), &[id(1)], 50_000, MINUTE).await;
+        assert!(!nodes.take_departures_at(0).contains(&(3, "failed")));
+    });
 }
 
 #[test]
