@@ -272,7 +272,11 @@ impl ProcessHost {
                 Some(signal) => self.signal(process, signal),
                 None => self.shut_down(now, process),
             },
-            Some(StopStep::Kill(process)) => self.end(process, ExitReason::Killed),
+            Some(StopStep::Kill(process)) => {
+                let reason =
+                    self.stop.as_ref().map_or(ExitReason::Killed, |it| it.kill_reason(process));
+                self.end(process, reason);
+            }
             Some(StopStep::Goodbye) => {
                 self.stop = None;
                 if self.is_retiring {

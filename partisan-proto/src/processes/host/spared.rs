@@ -1,7 +1,7 @@
 //! The supervised parents that outlive their linked processes during the shutdown of a node.
 //!
 //! Such a *spared* parent may wait for the process that is gone, while it holds a lock that others need in order
-//! to stop. The node cannot see that. So the time in which one runs counts against nobody's timeout.
+//! to stop. The node cannot see that. So the time in which one runs extends the timeouts of all children.
 
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, Serial};
@@ -9,9 +9,9 @@ use crate::types::{Duration, Instant, Serial};
 /// How long spared parents have run, and the timeouts that this has extended.
 #[derive(Debug)]
 pub(super) struct SparedParents {
-    /// One that runs, and when that was last observed.
+    /// A spared parent that runs, and when that was last observed.
     running: Option<(Serial, Instant)>,
-    /// When they must go if they may be blocking a handler. `None` after that check.
+    /// When the spared parents end if they may be blocking a handler. `None` after that check.
     check_at: Option<Instant>,
     end_at: Instant,
     /// For how long any of them has run before `end_at`.
@@ -59,14 +59,32 @@ impl SparedParents {
     /// Extends that timeout, which has just expired, and ends the spared parents instead. Returns `false` if
     /// none has run in that time.
     pub(super) fn extend_timeout(&mut self, now: Instant, child: Serial) -> bool {
-        let delay = self
-            .delay_before
-            .remove(&child)
-            .map(|before| self.delay_at(now).saturating_sub(before));
-        let Some(delay) = delay.filter(|delay| !delay.is_zero()) else { return false };
+        // The child gets the whole delay, because it may be waiting for another one that has got that.
+        let delay = self.delay_at(now);
+        if self.delay_before.remove(&child).is_none_or(|before| before == delay) {
+            return false;
+        }
         self.end_at = self.end_at.min(now);
         self.extended.insert((now + delay, child));
         true
+    }
+
+    /// Gives a child's handler `span` to finish, if only the delay leaves it less before `deadline`. More would
+    /// take the time of its siblings.
+    pub(super) fn allow_handler(
+        &mut self,
+        now: Instant,
+        child: Serial,
+        deadline: Instant,
+        span: Duration,
+    ) -> bool {
+        let end_at = now + span;
+        (deadline..deadline + self.delay_at(now)).contains(&end_at)
+            && self.extended.insert((end_at, child))
+    }
+
+    pub(super) fn is_running(&self, process: Serial) -> bool {
+        self.running.is_some_and(|(parent, _)| parent == process)
     }
 
     /// A spared parent that has to be killed.

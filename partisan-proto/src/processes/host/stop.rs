@@ -54,8 +54,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// phase and each child's timeout. Spared parents end out of order, with `Shutdown`, when:
 ///
 /// - a child's timeout expires for the first time,
-/// - a function, or a handler that the node waits for, runs at the limit of the first phase, or
-/// - supervisors stop waiting for handlers.
+/// - a function or an awaited handler is running after half of the grace period, or 2.5 s at most, or
+/// - the deadline for supervised handlers passes, which is after 4.75 s by default.
+///
+/// That deadline does not move, but a handler whose turn is delayed beyond it still gets 0.25 s.
 ///
 /// The driver first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping). It
 /// reports each exit with [`Stop::on_ended`] and [`Stop::on_unfinished_handler`], calls
@@ -125,7 +127,7 @@ pub enum StopStep {
     /// [`Node::shutdown_signal`](crate::Node::shutdown_signal). Otherwise it exits with `Shutdown`
     /// once its running handler has finished and its output has drained.
     Ask(Serial),
-    /// Kill a process whose grace period has expired, with the reason `Killed`.
+    /// Kill a process whose grace period has expired, with the [`Stop::kill_reason`].
     Kill(Serial),
     /// Give the node [`Command::Stop`](crate::Command::Stop).
     Goodbye,
@@ -226,8 +228,14 @@ impl Stop {
                 self.supervised.begin_timeout(now, child);
                 false
             }
-            ExitReason::Shutdown if now < self.supervised_end_at && can_finish(child) => {
-                self.supervised.add_finishing(now, child);
+            ExitReason::Shutdown if can_finish(child) => {
+                let deadline = self.supervised_end_at;
+                if !self.spared.allow_handler(now, child, deadline, services_reserve(self.grace)) {
+                    if now >= deadline {
+                        return false;
+                    }
+                    self.supervised.add_finishing(now, child);
+                }
                 self.pending_exit_requests.push_back(child);
                 true
             }
@@ -436,6 +444,13 @@ impl Stop {
             self.add(*service, Role::Service);
         }
         self.poll(now, has_unsent)
+    }
+
+    /// The exit reason for the [`StopStep::Kill`] that was just returned. It is `Killed`, except for a
+    /// spared parent, which its link would have ended with `Shutdown`.
+    #[must_use]
+    pub fn kill_reason(&self, process: Serial) -> ExitReason {
+        if self.spared.is_running(process) { ExitReason::Shutdown } else { ExitReason::Killed }
     }
 
     /// A child, a spared parent or a handler that has outlasted its own deadline.

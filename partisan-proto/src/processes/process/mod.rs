@@ -212,10 +212,6 @@ impl Processes {
         }
 
         match act {
-            // The link would have ended it with this reason.
-            ProcessAct::Ended(ExitReason::Killed) if self.parents.is_spared(serial) => {
-                self.end(cx, transport, serial, ExitReason::Shutdown);
-            }
             ProcessAct::Ended(reason) => {
                 // A kill comes this way from a deadline of the driver, and not from a process.
                 if reason == ExitReason::Killed {

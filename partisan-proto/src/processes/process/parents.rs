@@ -33,10 +33,6 @@ impl Parents {
         self.spared.iter().copied()
     }
 
-    pub(super) fn is_spared(&self, process: Serial) -> bool {
-        self.spared.contains(&process)
-    }
-
     pub(super) fn on_exit(&mut self, process: Serial, reason: &ExitReason) {
         self.spared.remove(&process);
         if reason.is_normal() {

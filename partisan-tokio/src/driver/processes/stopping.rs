@@ -80,13 +80,7 @@ impl EventLoop {
         while let Some(step) = self.poll_stop(has_functions) {
             match step {
                 StopStep::Ask(process) => self.ask_to_end(process),
-                StopStep::Kill(process) => {
-                    tracing::warn!(
-                        process = process.0,
-                        "a process did not end in time and was killed"
-                    );
-                    self.end_process(process, ExitReason::Killed);
-                }
+                StopStep::Kill(process) => self.kill_overdue(process),
                 StopStep::Goodbye => {
                     let Some(Stopping { leaves, replies, .. }) = self.processes.stopping.take()
                     else {
@@ -150,6 +144,15 @@ impl EventLoop {
             }
             (None, _) => self.end_process(process, ExitReason::Shutdown),
         }
+    }
+
+    fn kill_overdue(&mut self, process: Serial) {
+        let stop = self.processes.stopping.as_ref().and_then(|it| it.stop.as_ref());
+        let reason = stop.map_or(ExitReason::Killed, |stop| stop.kill_reason(process));
+        if reason == ExitReason::Killed {
+            tracing::warn!(process = process.0, "a process did not end in time and was killed");
+        }
+        self.end_process(process, reason);
     }
 
     fn end_process(&mut self, process: Serial, reason: ExitReason) {

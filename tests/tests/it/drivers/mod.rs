@@ -123,6 +123,10 @@ mod hurried_without_helper {
     in_virtual_time!(hurried_without_helper);
 }
 
+mod delayed_without_helper {
+    in_virtual_time!(delayed_without_helper);
+}
+
 mod blocked_without_helper {
     in_virtual_time!(blocked_without_helper);
 }

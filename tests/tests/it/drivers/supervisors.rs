@@ -251,3 +251,15 @@ pub(super) fn blocked_without_helper(_: [NodeId; 3], log: &Log) -> Case {
         .child(Worker::child(log, "store", handler, vec![say("saved")]));
     case(supervisor, true, &["ready", "failed", "saved"])
 }
+
+/// Like [`stuck_without_helper`], with a short handler whose turn comes after the handlers' deadline.
+pub(super) fn delayed_without_helper(_: [NodeId; 3], log: &Log) -> Case {
+    let stall = Step::Cast("database".into(), vec![Step::Sleep(HOUR)]);
+    let work = Step::Cast("worker".into(), vec![Step::Sleep(3 * MOMENT), say("done")]);
+    let save = vec![stall, Step::Call("database".into()), work, Step::Sleep(MOMENT)];
+    let supervisor = Supervisor::new(Strategy::OneForOne)
+        .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
+        .child(Worker::child(log, "worker", vec![], vec![]))
+        .child(Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save));
+    case(supervisor, true, &["ready", "failed", "done"])
+}

@@ -47,7 +47,8 @@ pub enum Restart {
 pub enum Shutdown {
     /// Kill the child immediately (`brutal_kill`).
     Kill,
-    /// Send the child a shutdown signal, and kill it after this timeout.
+    /// Send the child a shutdown signal, and kill it after this timeout. The
+    /// [shutdown of its node](crate::driver::host::Stop) can extend that.
     After(Duration),
     /// Send the child a shutdown signal, and wait indefinitely.
     Infinity,
