@@ -65,8 +65,8 @@
 //! A roll call takes four seconds, and sends four bytes for each node on each link. Restarts count as
 //! departures, so it recurs during a fast rolling restart.
 //!
-//! A node that returns from a partition can revive a dead one for some seconds, if it alone has that node's
-//! last heartbeat. In a star, that can last until the next departure, or up to four minutes.
+//! A node that returns from a partition can revive a dead one for some seconds, or keep it listed, if it
+//! alone has that node's last heartbeat. In a star, that can last until the next departure, or up to four minutes.
 //!
 //! A death without a witness still takes three to four minutes to notice in these cases:
 //!
@@ -74,8 +74,8 @@
 //! - Bulk data delays a link of the overlay by more than a second for all that time.
 //! - The observer has no neighbor.
 //! - Two servers of a star were connected only through their clients.
-//! - The remaining group servers of 0.1.9 or later are connected only through other nodes, or one of those nodes
-//!   has none for a neighbor, or does not list its [links](crate::driver::built_in::BROADCAST_TREE).
+//! - The participants of the [roll call](#the-roll-call) are connected only through other nodes.
+//! - Another node has no participant as a neighbor, or fails to list its links within 3 s, three times in a row.
 //! - The dead node ran a release before 0.1.3, or was a client that died while no server of its star ran.
 //! - The dead node had been absent from a roll call in the minute before, and had then proved alive.
 //!
@@ -135,9 +135,11 @@
 //!
 //! After two departures within 15 s, the nodes hold a *roll call*: they tell each other to whom
 //! they are connected, and suspect each node that nobody names. In a star only the servers do so,
-//! after a session
-//! between them has ended, or at the first departure after a revival. A roll call waits while bulk data delays the `default` channel
-//! of a link by more than a second.
+//! after a session between them has ended, or at the first departure after a revival. A roll call
+//! waits while bulk data delays the `default` channel between two participants by more than a second.
+//!
+//! A *participant* runs a group server of 0.1.9 or later, and is no client of a star. It asks each
+//! other neighbor for its [links](crate::driver::built_in::BROADCAST_TREE), to rule out live nodes behind it.
 //!
 //! # A busy directory in a star
 //!

@@ -174,6 +174,10 @@ impl RollCall {
         self.call.iter().flat_map(|call| call.answered.iter().copied())
     }
 
+    fn expects_any(&self) -> bool {
+        self.call.as_ref().is_some_and(|call| !call.expected.is_empty())
+    }
+
     /// Checks the probes before a tick. Returns the partners that need one.
     pub(super) fn probe(&mut self, now: Instant, partners: &[NodeId]) -> Vec<NodeId> {
         let Some(call) = &mut self.call else { return Vec::new() };
@@ -189,8 +193,12 @@ impl RollCall {
     }
 
     /// Checks before a tick that these peers take part. `ask` requests the neighbors of a silent one, and returns
-    /// the number of that request.
-    pub(super) fn expect_names(&mut self, peers: &[NodeId], mut ask: impl FnMut(NodeId) -> u64) {
+    /// the number of that request, if it is worth making.
+    pub(super) fn expect_names(
+        &mut self,
+        peers: &[NodeId],
+        mut ask: impl FnMut(NodeId) -> Option<u64>,
+    ) {
         let Some(call) = &mut self.call else { return };
         for &peer in peers {
             if call.ticks_left >= TICKS / 2 {
@@ -199,7 +207,7 @@ impl RollCall {
             let is_due = call.asked.get(&peer) == Some(&(call.ticks_left + ANSWER_TICKS));
             if is_due && !call.answered.contains(&peer) {
                 call.add([required(reply_of(peer))].into_iter());
-                call.requests.insert(ask(peer), peer);
+                call.requests.extend(ask(peer).map(|request| (request, peer)));
             }
         }
     }
@@ -271,7 +279,7 @@ impl RollCall {
 }
 
 impl Call {
-    /// Whether this server had a peer to ask, and no live node can be hidden behind a silent one.
+    /// Whether this server had a peer to ask, and each required name is present.
     fn is_complete(&self) -> bool {
         let is_present =
             |&[first, b, c, d]: &ShortId| self.present.contains(&[first & !REQUIRED, b, c, d]);
@@ -319,7 +327,11 @@ impl GroupServer {
         for partner in self.roll_call.probe(cx.now(), &partners) {
             self.request_records(cx, partner, &[]);
         }
-        self.roll_call.expect_names(&peers, |peer| request_neighbors(cx, peer));
+        // If the server of a star takes no part, each client would fetch the list of all others, in vain.
+        let can_succeed_alone = self.is_hub(me) || self.has_neighbor_churn;
+        let is_useful = self.roll_call.callers().next().is_some()
+            || (can_succeed_alone && self.roll_call.expects_any());
+        self.roll_call.expect_names(&peers, |peer| is_useful.then(|| request_neighbors(cx, peer)));
         let witnessed = self.connected.keys().copied().chain([me]);
         for (partner, message) in self.roll_call.tick(witnessed, &partners) {
             Self::send(cx, partner, message.write());

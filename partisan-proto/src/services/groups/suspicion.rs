@@ -322,7 +322,7 @@ impl GroupServer {
         self.set_timer(cx, delay + stagger + cause.timeout(cx), Task::SuspicionTimeout(state));
     }
 
-    /// Restarts the suspicions without a witness that gossip has outdated. They are too long to run out first.
+    /// Restarts the suspicions without a witness that gossip has outdated. Their timeout would delay the verdict.
     pub(super) fn renew_suspicions(&mut self, cx: &mut ActorContext<'_>) {
         let outdated = self.suspicions.by_node.values().filter(|it| {
             it.cause == Cause::NoWitness && !it.is_refuted && self.records.has_fresher(&it.state)
@@ -526,7 +526,10 @@ impl GroupServer {
 
         if let Some(suspicion) = self.suspicions.by_node.get_mut(&node) {
             suspicion.is_declared_dead = true;
-            if let Some(delay) = suspicion.correction_delay(cx, &lost) {
+            // Under other managers there can be so many witnesses that they need their time slots.
+            if self.has_neighbor_churn
+                && let Some(delay) = suspicion.correction_delay(cx, &lost)
+            {
                 let task = Task::SuspicionTimeout(suspicion.state);
                 self.set_timer(cx, delay, task);
             }

@@ -26,7 +26,7 @@ fn complete(call: &mut RollCall, now: Instant) -> (usize, Vec<NodeId>) {
     let mut count = 0;
     let mut absent = Vec::new();
     while call.is_open() {
-        call.expect_names(&[node(2)], NodeId::as_u64);
+        call.expect_names(&[node(2)], |_| None);
         for (_, message) in call.tick([node(1), node(2)].into_iter(), &[node(2)]) {
             let MemberMessage::Present { names, .. } = message else { panic!("{message:?}") };
             count += names.len();
@@ -181,7 +181,7 @@ fn a_silent_peer_voids_no_roll_call_if_all_its_neighbors_are_present() {
         let mut call = RollCall::default();
         join(&mut call, node(3), vec![[0, 0, 0, 3]], vec![node(4)]);
         for _ in 0..4 {
-            call.expect_names(&[node(2)], |_| 7);
+            call.expect_names(&[node(2)], |_| Some(7));
             call.tick([].into_iter(), &[]);
         }
 

@@ -1,5 +1,6 @@
 //! The roster during and after outages.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
@@ -11,7 +12,7 @@ use partisan_tokio::membership::RosterEvent;
 use partisan_tokio::{Node, Settings, SpawnOptions};
 use tokio::time::{Instant, timeout};
 
-use super::deployment::{Deployment, MANAGERS, MAX_DELAY, Manager, id};
+use super::deployment::{Deployment, MANAGERS, MAX_DELAY, Manager, SERVERS, id};
 use super::{run, with_roster};
 use crate::support::{
     MINUTE, Outcome, SECOND, count_bytes, join_as_tree, ms, name, pass, set_clock_back,
@@ -86,6 +87,24 @@ fn a_server_fails_no_client_that_it_reaches_only_through_a_full_link() {
         simulation.network().cut(id(0), id(1));
         simulation.flood(id(2), &[id(1)], 50_000, MINUTE).await;
         assert!(!nodes.take_departures_at(0).contains(&(3, "failed")));
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn departures_cost_a_client_little_if_its_servers_run_no_directory() {
+    run(async |simulation| {
+        let bytes = count_bytes(simulation.network());
+        let _nodes = Deployment::start(&simulation, Manager::Star, 60, |it| it >= SERVERS).await;
+        pass(MINUTE).await;
+
+        let cost_of = async |clients: Range<usize>| {
+            bytes.store(0, Relaxed);
+            tokio::join!(join_all(clients.map(|it| simulation.stop(id(it)))), pass(MAX_DELAY));
+            bytes.load(Relaxed) / 60
+        };
+        let (one, two) = (cost_of(59..60).await, cost_of(57..59).await);
+        assert!(two < one + 1_000, "{one} bytes for one departure, {two} for two");
     });
 }
 
