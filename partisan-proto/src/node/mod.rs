@@ -428,7 +428,8 @@ impl Node {
         }
     }
 
-    /// The processes that have outlived a linked one only because of [`Node::on_processes_stopping`].
+    /// The supervised processes that outlive a linked one only because of [`Node::on_processes_stopping`].
+    /// Pass them to [`Stop::observe_with`](crate::driver::host::Stop::observe_with).
     pub fn spared_parents(&self) -> impl Iterator<Item = Serial> {
         self.optional.get().into_iter().flat_map(|it| it.processes.parents.spared())
     }

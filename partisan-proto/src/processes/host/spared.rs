@@ -1,7 +1,7 @@
 //! The supervised parents that outlive their linked processes during the shutdown of a node.
 //!
 //! Such a *spared* parent may wait for the process that is gone, while it holds a lock that others need in order
-//! to stop. The node cannot see that. So the time in which one runs extends the timeouts of all children.
+//! to stop. The node cannot see that. So the time in which one runs extends the timeouts that have begun.
 
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, Serial};
@@ -16,6 +16,10 @@ pub(super) struct SparedParents {
     end_at: Instant,
     /// For how long any of them has run before `end_at`.
     delay: Duration,
+    /// What the limit of the whole shutdown has cut from the extensions of the processes' phase.
+    forfeited: Duration,
+    /// The deadline that the handlers share whose turns were delayed.
+    handlers_end_at: Option<Instant>,
     /// For each child that is stopping, that delay when its supervisor asked it to.
     delay_before: OrderedMap<Serial, Duration>,
     /// The children whose shutdown timeouts were extended, by their new deadlines.
@@ -29,6 +33,8 @@ impl SparedParents {
             check_at: Some(check_at),
             end_at,
             delay: Duration::ZERO,
+            forfeited: Duration::ZERO,
+            handlers_end_at: None,
             delay_before: OrderedMap::new(),
             extended: OrderedSet::new(),
         }
@@ -51,6 +57,11 @@ impl SparedParents {
         added
     }
 
+    /// Shortens later extensions, which would otherwise take the time of the children that stop last.
+    pub(super) fn forfeit(&mut self, span: Duration) {
+        self.forfeited += span;
+    }
+
     /// Records that a child's shutdown timeout begins.
     pub(super) fn begin_timeout(&mut self, now: Instant, child: Serial) {
         self.delay_before.insert(child, self.delay_at(now));
@@ -65,22 +76,26 @@ impl SparedParents {
             return false;
         }
         self.end_at = self.end_at.min(now);
-        self.extended.insert((now + delay, child));
+        self.extended.insert((now + delay.saturating_sub(self.forfeited), child));
         true
     }
 
-    /// Gives a child's handler `span` to finish, if only the delay leaves it less before `deadline`. More would
-    /// take the time of its siblings.
+    /// Lets a child finish its handler, if only the delay leaves it less than `span` before `deadline`. All such
+    /// children share one `span`. Returns the time that this one adds to the shutdown.
     pub(super) fn allow_handler(
         &mut self,
         now: Instant,
         child: Serial,
         deadline: Instant,
         span: Duration,
-    ) -> bool {
-        let end_at = now + span;
-        (deadline..deadline + self.delay_at(now)).contains(&end_at)
-            && self.extended.insert((end_at, child))
+    ) -> Option<Duration> {
+        let is_delayed = (deadline..deadline + self.delay_at(now)).contains(&(now + span));
+        let end_at = self.handlers_end_at.unwrap_or(now + span);
+        if !is_delayed || end_at <= now {
+            return None;
+        }
+        self.extended.insert((end_at, child));
+        Some(self.handlers_end_at.replace(end_at).map_or(span, |_| Duration::ZERO))
     }
 
     pub(super) fn is_running(&self, process: Serial) -> bool {

@@ -51,15 +51,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///
 /// A supervised process outlives the linked processes that it has spawned. It may be waiting for
 /// one while it holds a lock, so the time in which such a *spared* parent runs extends the processes'
-/// phase and each child's timeout. Spared parents end out of order, with `Shutdown`, when:
+/// phase and the timeouts of the children that are stopping.
+/// Spared parents end out of order, with `Shutdown`, when:
 ///
 /// - a child's timeout expires for the first time,
 /// - a function or an awaited handler is running after half of the grace period, or 2.5 s at most, or
 /// - the deadline for supervised handlers passes, which is after 4.75 s by default.
 ///
-/// That deadline does not move, but a handler whose turn is delayed beyond it still gets 0.25 s.
+/// That deadline does not move, but the handlers whose turns a spared parent has delayed beyond it
+/// share another 0.25 s. A timeout within a `terminate` does not move either.
 ///
-/// The driver first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping). It
+/// Most drivers leave all this to [`ProcessHost::stop`](crate::process_host::ProcessHost::stop). One with its own host
+/// first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping). It
 /// reports each exit with [`Stop::on_ended`] and [`Stop::on_unfinished_handler`], calls
 /// [`Stop::observe_with`], and performs the steps that [`Stop::poll`] returns.
 ///
@@ -127,7 +130,7 @@ pub enum StopStep {
     /// [`Node::shutdown_signal`](crate::Node::shutdown_signal). Otherwise it exits with `Shutdown`
     /// once its running handler has finished and its output has drained.
     Ask(Serial),
-    /// Kill a process whose grace period has expired, with the [`Stop::kill_reason`].
+    /// End a process immediately, with the reason from [`Stop::kill_reason`].
     Kill(Serial),
     /// Give the node [`Command::Stop`](crate::Command::Stop).
     Goodbye,
@@ -230,11 +233,11 @@ impl Stop {
             }
             ExitReason::Shutdown if can_finish(child) => {
                 let deadline = self.supervised_end_at;
-                if !self.spared.allow_handler(now, child, deadline, services_reserve(self.grace)) {
-                    if now >= deadline {
-                        return false;
-                    }
-                    self.supervised.add_finishing(now, child);
+                match self.spared.allow_handler(now, child, deadline, services_reserve(self.grace))
+                {
+                    Some(added) => self.extend_processes(added),
+                    None if now < deadline => self.supervised.add_finishing(now, child),
+                    None => return false,
                 }
                 self.pending_exit_requests.push_back(child);
                 true
@@ -296,6 +299,9 @@ impl Stop {
 
     /// Like [`Stop::observe`], but can also postpone the handlers of children that trap exits,
     /// and end the [`Node::spared_parents`](crate::Node::spared_parents).
+    ///
+    /// Call it before every poll. `handler_of` identifies the handler that a process is running, and
+    /// `traps_exits` says whether it has a [`Node::shutdown_signal`](crate::Node::shutdown_signal).
     pub fn observe_with(
         &mut self,
         now: Instant,
@@ -331,7 +337,9 @@ impl Stop {
 
     /// Lengthens the processes' phase, within the limit of the whole shutdown.
     fn extend_processes(&mut self, by: Duration) {
-        self.until = (self.until + by).min(self.supervised_end_at + self.grace).max(self.until);
+        let extended = self.until + by;
+        self.until = extended.min(self.supervised_end_at + self.grace).max(self.until);
+        self.spared.forfeit(extended.since(self.until));
     }
 
     /// Takes the overdue handlers of children that trap exits, unless others may need their time.

@@ -75,7 +75,9 @@
 //! - The observer has no neighbor.
 //! - Two servers of a star were connected only through their clients.
 //! - The participants of the [roll call](#the-roll-call) are connected only through other nodes.
-//! - Another node has no participant as a neighbor, or fails to list its links within 3 s, three times in a row.
+//! - A node that is not a participant has no participant as a neighbor, or fails to list its links within 3 s,
+//!   three times in a row.
+//! - Under a static or custom manager, only one participant remains.
 //! - The dead node ran a release before 0.1.3, or was a client that died while no server of its star ran.
 //! - The dead node had been absent from a roll call in the minute before, and had then proved alive.
 //!
@@ -139,7 +141,8 @@
 //! waits while bulk data delays the `default` channel between two participants by more than a second.
 //!
 //! A *participant* runs a group server of 0.1.9 or later, and is no client of a star. It asks each
-//! other neighbor for its [links](crate::driver::built_in::BROADCAST_TREE), to rule out live nodes behind it.
+//! neighbor that is not one for its [links](crate::driver::built_in::BROADCAST_TREE),
+//! to rule out live nodes behind it.
 //!
 //! # A busy directory in a star
 //!

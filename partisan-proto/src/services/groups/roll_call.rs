@@ -165,7 +165,9 @@ impl RollCall {
     pub(super) fn on_names(&mut self, from: NodeId, names: Vec<ShortId>) {
         if let Some(call) = &mut self.call {
             call.answered.insert(from);
-            call.add(names.into_iter());
+            // A peer that seemed silent has now named its neighbors itself.
+            let reply = Some(reply_of(from)).filter(|it| call.present.contains(&required(*it)));
+            call.add(names.into_iter().chain(reply));
         }
     }
 

@@ -526,7 +526,7 @@ impl GroupServer {
 
         if let Some(suspicion) = self.suspicions.by_node.get_mut(&node) {
             suspicion.is_declared_dead = true;
-            // Under other managers there can be so many witnesses that they need their time slots.
+            // In a mesh or a star there can be so many witnesses that they need their time slots.
             if self.has_neighbor_churn
                 && let Some(delay) = suspicion.correction_delay(cx, &lost)
             {
