@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
@@ -26,6 +27,10 @@ use crate::tier;
 use crate::world::Filter;
 
 /// The environment variable that names the file for a picture of the failed run.
+/// A test without its type, so that the sweep and its runtime are not compiled again for each one.
+type Test<'a> =
+    dyn Fn(Simulation) -> Pin<Box<dyn Future<Output = Result<(), String>> + 'a>> + Sync + 'a;
+
 const PICTURE_VAR: &str = "PARTISAN_SIM_PICTURE";
 /// The environment variable that sets the number of events in a report.
 const LINES_VAR: &str = "PARTISAN_SIM_LINES";
@@ -119,8 +124,8 @@ struct Mode {
 }
 
 /// A test, and the state that all its runs share.
-struct Runner<'a, F> {
-    test: &'a F,
+struct Runner<'a, 'test> {
+    test: &'a Test<'test>,
     sweep: &'a Sweep,
     tolerated_panics: panics::ToleratedPanics,
     tally: Mutex<Tally>,
@@ -236,6 +241,14 @@ impl Sweep {
         T: Future<Output = Result<(), E>>,
         E: fmt::Display,
     {
+        self.first_failure_of(&|simulation| {
+            let run = Box::pin(test(simulation));
+            Box::pin(async { run.await.map_err(|error| error.to_string()) })
+        })
+    }
+
+    #[track_caller]
+    fn first_failure_of(&self, test: &Test<'_>) -> Option<Failure> {
         let mut sweep = Self { seeds: selected(self.seeds.clone()), ..self.clone() };
         if let Some(lines) = number_in(LINES_VAR) {
             sweep = sweep.lines(lines);
@@ -254,14 +267,9 @@ impl Sweep {
         Some(failure)
     }
 
-    fn search<F, T, E>(&self, test: F, watchdog: &Watchdog) -> Option<Failure>
-    where
-        F: Fn(Simulation) -> T + Sync,
-        T: Future<Output = Result<(), E>>,
-        E: fmt::Display,
-    {
+    fn search(&self, test: &Test<'_>, watchdog: &Watchdog) -> Option<Failure> {
         let runner = Runner {
-            test: &test,
+            test,
             sweep: self,
             tolerated_panics: panics::ToleratedPanics::default(),
             tally: Mutex::default(),
@@ -322,12 +330,7 @@ impl Sweep {
     }
 }
 
-impl<F, T, E> Runner<'_, F>
-where
-    F: Fn(Simulation) -> T,
-    T: Future<Output = Result<(), E>>,
-    E: fmt::Display,
-{
+impl Runner<'_, '_> {
     /// Runs a seed. If `compares` is set, runs it a second time and checks for divergence.
     fn check_seed(&self, seed: u64, compares: bool) -> Option<Finding> {
         let one = self.run_once(seed, (1, "test"), Mode::default());
@@ -502,7 +505,7 @@ where
             Some(failure) = failed.recv() => Some(failure),
             outcome = timeout(self.sweep.deadline, (self.test)(simulation)) => match outcome {
                 Ok(Ok(())) => None,
-                Ok(Err(error)) => Some((FailureKind::Error, error.to_string())),
+                Ok(Err(error)) => Some((FailureKind::Error, error)),
                 Err(_) => Some((FailureKind::Deadline, "the test has not ended".into())),
             },
         }
