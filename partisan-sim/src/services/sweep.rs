@@ -26,11 +26,11 @@ use crate::run::{number_in, selected};
 use crate::tier;
 use crate::world::Filter;
 
-/// The environment variable that names the file for a picture of the failed run.
 /// A test without its type, so that the sweep and its runtime are not compiled again for each one.
 type Test<'a> =
     dyn Fn(Simulation) -> Pin<Box<dyn Future<Output = Result<(), String>> + 'a>> + Sync + 'a;
 
+/// The environment variable that names the file for a picture of the failed run.
 const PICTURE_VAR: &str = "PARTISAN_SIM_PICTURE";
 /// The environment variable that sets the number of events in a report.
 const LINES_VAR: &str = "PARTISAN_SIM_LINES";

@@ -70,13 +70,15 @@ impl SparedParents {
     /// Extends that timeout, which has just expired, and ends the spared parents instead. Returns `false` if
     /// none has run in that time.
     pub(super) fn extend_timeout(&mut self, now: Instant, child: Serial) -> bool {
-        // The child gets the whole delay, because it may be waiting for another one that has got that.
         let delay = self.delay_at(now);
-        if self.delay_before.remove(&child).is_none_or(|before| before == delay) {
+        let Some(before) = self.delay_before.remove(&child).filter(|it| *it < delay) else {
             return false;
-        }
+        };
+
+        // The child may be waiting for one that began earlier. So it gets the delay before its own turn too, as
+        // far as the phase has got that.
+        self.extended.insert((now + (delay - before.min(self.forfeited)), child));
         self.end_at = self.end_at.min(now);
-        self.extended.insert((now + delay.saturating_sub(self.forfeited), child));
         true
     }
 

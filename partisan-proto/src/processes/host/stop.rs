@@ -49,21 +49,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// has no children has yet to stop, or an unsupervised one still works, because
 /// those may need all the remaining time.
 ///
-/// A supervised process outlives the linked processes that it has spawned. It may be waiting for
-/// one while it holds a lock, so the time in which such a *spared* parent runs extends the processes'
-/// phase and the timeouts of the children that are stopping.
-/// Spared parents end out of order, with `Shutdown`, when:
+/// A supervised process outlives the linked processes that it has spawned. It may be waiting for one
+/// while it holds a lock, so the time in which such a *spared* parent runs extends the processes' phase
+/// and the timeouts of the children that are stopping. Spared parents end out of order, with
+/// `Shutdown`, when:
 ///
 /// - a child's timeout expires for the first time,
 /// - a function or an awaited handler is running after half of the grace period, or 2.5 s at most, or
 /// - the deadline for supervised handlers passes, which is after 4.75 s by default.
 ///
-/// That deadline does not move, but the handlers whose turns a spared parent has delayed beyond it
-/// share another 0.25 s. A timeout within a `terminate` does not move either.
+/// That deadline does not move, but the handlers whose turns a spared parent has delayed beyond it may
+/// finish within 0.25 s of the first such turn. A timeout within a `terminate` does not move either.
 ///
-/// Most drivers leave all this to [`ProcessHost::stop`](crate::process_host::ProcessHost::stop). One with its own host
-/// first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping). It
-/// reports each exit with [`Stop::on_ended`] and [`Stop::on_unfinished_handler`], calls
+/// Most drivers leave all this to [`ProcessHost::stop`](crate::process_host::ProcessHost::stop). One
+/// with its own host first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
+/// It reports each exit with [`Stop::on_ended`] and [`Stop::on_unfinished_handler`], calls
 /// [`Stop::observe_with`], and performs the steps that [`Stop::poll`] returns.
 ///
 /// A supervised actor finishes its running handler within its own `Shutdown::After`, and
