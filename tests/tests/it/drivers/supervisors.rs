@@ -212,7 +212,7 @@ pub(super) fn linked_helper(_: [NodeId; 3], log: &Log) -> Case {
 /// A parent that is stuck without its linked process takes none of the grace period from a sibling that waits for it.
 pub(super) fn stuck_without_helper(_: [NodeId; 3], log: &Log) -> Case {
     let stall = Step::Cast("database".into(), vec![Step::Sleep(HOUR)]);
-    let save = vec![stall, Step::Call("database".into()), Step::Sleep(98 * MOMENT), say("saved")];
+    let save = vec![stall, Step::Call("database".into()), Step::Sleep(88 * MOMENT), say("saved")];
     let supervisor = Supervisor::new(Strategy::OneForOne)
         .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
         .child(Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save));
@@ -225,16 +225,16 @@ pub(super) fn hurried_without_helper(_: [NodeId; 3], log: &Log) -> Case {
     let save = vec![
         stall,
         Step::Call("database".into()),
-        Step::Sleep(9 * MOMENT),
+        Step::Sleep(30 * MOMENT),
         say("saved"),
-        Step::Sleep(2 * MOMENT),
+        Step::Sleep(20 * MOMENT),
         say("late"),
     ];
     let store = Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save);
     let supervisor = Supervisor::new(Strategy::OneForOne)
         .child(Worker::child(log, "first", vec![], vec![say("last")]))
         .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
-        .child(store.shutdown(Shutdown::After(10 * MOMENT)));
+        .child(store.shutdown(Shutdown::After(40 * MOMENT)));
     case(supervisor, true, &["ready", "failed", "saved", "last"])
 }
 
