@@ -2,24 +2,25 @@
 //!
 //! Such a *spared* parent may wait for the process that is gone, while it holds a lock that others need in order
 //! to stop. The node cannot see that. So the time in which one runs extends the timeouts that have begun.
+//! The deadline of handlers has little room to move, so a slow handler ends the spared parents instead.
 
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, Serial};
+
+/// A handler is slow if two successive checks find it running.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long spared parents have run, and the timeouts that this has extended.
 #[derive(Debug)]
 pub(super) struct SparedParents {
     /// A spared parent that runs, and when that was last observed.
     running: Option<(Serial, Instant)>,
-    /// When the spared parents end if they may be blocking a handler. `None` after that check.
-    check_at: Option<Instant>,
     end_at: Instant,
+    check_at: Instant,
+    /// The handlers that the last check found, each with its process.
+    handlers: OrderedSet<(Serial, u64)>,
     /// For how long any of them has run before `end_at`.
     delay: Duration,
-    /// What the limit of the whole shutdown has cut from the extensions of the processes' phase.
-    forfeited: Duration,
-    /// The deadline that the handlers share whose turns were delayed.
-    handlers_end_at: Option<Instant>,
     /// For each child that is stopping, that delay when its supervisor asked it to.
     delay_before: OrderedMap<Serial, Duration>,
     /// The children whose shutdown timeouts were extended, by their new deadlines.
@@ -27,39 +28,40 @@ pub(super) struct SparedParents {
 }
 
 impl SparedParents {
-    pub(super) fn new(check_at: Instant, end_at: Instant) -> Self {
+    pub(super) fn new(end_at: Instant) -> Self {
         Self {
             running: None,
-            check_at: Some(check_at),
             end_at,
+            check_at: Instant::ZERO,
+            handlers: OrderedSet::new(),
             delay: Duration::ZERO,
-            forfeited: Duration::ZERO,
-            handlers_end_at: None,
             delay_before: OrderedMap::new(),
             extended: OrderedSet::new(),
         }
     }
 
     /// Records one spared parent that still runs, if any does. Returns the delay since the last call.
-    pub(super) fn observe(
-        &mut self,
-        now: Instant,
-        parent: Option<Serial>,
-        awaits_handler: impl FnOnce() -> bool,
-    ) -> Duration {
+    pub(super) fn observe(&mut self, now: Instant, parent: Option<Serial>) -> Duration {
         let added = self.delay_at(now) - self.delay;
         self.delay += added;
         self.running = parent.map(|parent| (parent, now));
-        if parent.is_some() && self.check_at.take_if(|at| *at <= now).is_some() && awaits_handler()
-        {
-            self.end_at = self.end_at.min(now);
-        }
         added
     }
 
-    /// Shortens later extensions, which would otherwise take the time of the children that stop last.
-    pub(super) fn forfeit(&mut self, span: Duration) {
-        self.forfeited += span;
+    /// Ends the spared parents if one of the `running` handlers is slow.
+    pub(super) fn check_handlers(
+        &mut self,
+        now: Instant,
+        running: impl FnOnce() -> OrderedSet<(Serial, u64)>,
+    ) {
+        if self.running.is_none() || now < self.check_at {
+            return;
+        }
+        self.check_at = now + CHECK_INTERVAL;
+        let before = core::mem::replace(&mut self.handlers, running());
+        if before.iter().any(|handler| self.handlers.contains(handler)) {
+            self.end_at = self.end_at.min(now);
+        }
     }
 
     /// Records that a child's shutdown timeout begins.
@@ -71,33 +73,14 @@ impl SparedParents {
     /// none has run in that time.
     pub(super) fn extend_timeout(&mut self, now: Instant, child: Serial) -> bool {
         let delay = self.delay_at(now);
-        let Some(before) = self.delay_before.remove(&child).filter(|it| *it < delay) else {
+        if self.delay_before.remove(&child).is_none_or(|before| before == delay) {
             return false;
-        };
+        }
 
-        // The child may be waiting for one that began earlier. So it gets the delay before its own turn too, as
-        // far as the phase has got that.
-        self.extended.insert((now + (delay - before.min(self.forfeited)), child));
+        // The child may be waiting for one that began earlier, so it gets the delay before its own turn too.
+        self.extended.insert((now + delay, child));
         self.end_at = self.end_at.min(now);
         true
-    }
-
-    /// Lets a child finish its handler, if only the delay leaves it less than `span` before `deadline`. All such
-    /// children share one `span`. Returns the time that this one adds to the shutdown.
-    pub(super) fn allow_handler(
-        &mut self,
-        now: Instant,
-        child: Serial,
-        deadline: Instant,
-        span: Duration,
-    ) -> Option<Duration> {
-        let is_delayed = (deadline..deadline + self.delay_at(now)).contains(&(now + span));
-        let end_at = self.handlers_end_at.unwrap_or(now + span);
-        if !is_delayed || end_at <= now {
-            return None;
-        }
-        self.extended.insert((end_at, child));
-        Some(self.handlers_end_at.replace(end_at).map_or(span, |_| Duration::ZERO))
     }
 
     pub(super) fn is_running(&self, process: Serial) -> bool {
@@ -116,7 +99,7 @@ impl SparedParents {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let parents = self.running.map(|_| self.check_at.unwrap_or(self.end_at));
+        let parents = self.running.map(|_| self.check_at.min(self.end_at));
         parents.into_iter().chain(self.extended.first().map(|(at, _)| *at)).min()
     }
 

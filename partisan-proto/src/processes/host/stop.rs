@@ -49,17 +49,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// has no children has yet to stop, or an unsupervised one still works, because
 /// those may need all the remaining time.
 ///
-/// A supervised process outlives the linked processes that it has spawned. It may be waiting for one
-/// while it holds a lock, so the time in which such a *spared* parent runs extends the processes' phase
-/// and the timeouts of the children that are stopping. Spared parents end out of order, with
-/// `Shutdown`, when:
+/// A supervised process outlives the linked processes that it has spawned. Such a *spared* parent may
+/// block others, so it ends before its turn, with `Shutdown`, when:
 ///
-/// - a child's timeout expires for the first time,
-/// - a function or an awaited handler is running after half of the grace period, or 2.5 s at most, or
-/// - the deadline for supervised handlers passes, which is after 4.75 s by default.
+/// - the time has passed that the Handlers phase could have taken,
+/// - a child's timeout expires, or
+/// - a process that is not spared and does not trap exits stays in one handler for 0.25 to 0.5 s.
 ///
-/// That deadline does not move, but the handlers whose turns a spared parent has delayed beyond it may
-/// finish within 0.25 s of the first such turn. A timeout within a `terminate` does not move either.
+/// Its time extends the processes' phase, the running timeouts of children, and the deadline of the
+/// handlers whose turns it may have delayed. It cannot extend a timeout within a `terminate`.
 ///
 /// Most drivers leave all this to [`ProcessHost::stop`](crate::process_host::ProcessHost::stop). One
 /// with its own host first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
@@ -139,12 +137,11 @@ pub enum StopStep {
 impl Stop {
     /// Begins a shutdown in which processes have `grace` to exit.
     pub(super) fn new(now: Instant, grace: Duration) -> Self {
-        let supervised_end_at = now + (grace - services_reserve(grace));
         let until = now + max_in_flight_wait(grace);
         Self {
             grace,
             handlers_end_at: now + grace,
-            supervised_end_at,
+            supervised_end_at: now + (grace - services_reserve(grace)),
             until,
             phase: Phase::Handlers,
             running: OrderedSet::new(),
@@ -155,7 +152,7 @@ impl Stop {
             pending_exit_requests: VecDeque::new(),
             handlers: None,
             postponed: None,
-            spared: SparedParents::new(until, supervised_end_at),
+            spared: SparedParents::new(until),
             cut_handlers: 0,
             next_poll: None,
             next_supervised_kill: None,
@@ -231,14 +228,8 @@ impl Stop {
                 self.supervised.begin_timeout(now, child);
                 false
             }
-            ExitReason::Shutdown if can_finish(child) => {
-                let deadline = self.supervised_end_at;
-                match self.spared.allow_handler(now, child, deadline, services_reserve(self.grace))
-                {
-                    Some(added) => self.extend_processes(added),
-                    None if now < deadline => self.supervised.add_finishing(now, child),
-                    None => return false,
-                }
+            ExitReason::Shutdown if now < self.supervised_end_at && can_finish(child) => {
+                self.supervised.add_finishing(now, child);
                 self.pending_exit_requests.push_back(child);
                 true
             }
@@ -323,23 +314,26 @@ impl Stop {
 
         if self.phase == Phase::Processes {
             let parent = spared.find(|parent| self.running.contains(parent));
-            let delay = self.spared.observe(now, parent, || {
-                // A parent's own handler may well be serving a sibling that saves.
+            let delay = self.spared.observe(now, parent);
+            self.spared.check_handlers(now, || {
+                // The others may be saving their state, or serving a sibling that does.
                 let spared = OrderedSet::from_iter(spared.chain(parent));
-                let is_awaited = |it: &Serial| {
-                    handler_of(*it).is_some() && !traps_exits(*it) && !spared.contains(it)
-                };
-                self.next_poll.is_some() || self.running.iter().any(is_awaited)
+                let awaited =
+                    self.running.iter().filter(|it| !traps_exits(**it) && !spared.contains(it));
+                awaited.filter_map(|&process| Some((process, handler_of(process)?))).collect()
             });
-            self.extend_processes(delay);
+
+            let wait = self.supervised.take_wait(now);
+            self.extend_processes(delay + wait);
+            // Time in which a handler was already awaited has delayed no turn.
+            self.supervised_end_at = self.supervised_end_at + delay.saturating_sub(wait);
         }
     }
 
     /// Lengthens the processes' phase, within the limit of the whole shutdown.
     fn extend_processes(&mut self, by: Duration) {
-        let extended = self.until + by;
-        self.until = extended.min(self.supervised_end_at + self.grace).max(self.until);
-        self.spared.forfeit(extended.since(self.until));
+        let limit = self.handlers_end_at + (self.grace - services_reserve(self.grace));
+        self.until = (self.until + by).min(limit).max(self.until);
     }
 
     /// Takes the overdue handlers of children that trap exits, unless others may need their time.

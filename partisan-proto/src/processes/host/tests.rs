@@ -374,6 +374,71 @@ fn the_wait_for_a_handler_does_not_count_toward_the_timeout_of_a_nested_supervis
     assert_eq!(stop.poll(stop.wake_at(), false), Some(StopStep::Kill(Serial(3))));
 }
 
+/// Runs a shutdown in which process 2 is a spared parent, up to its next kill. Returns the process, the reason
+/// and the time in milliseconds.
+fn next_kill_with_spared_parent(stop: &mut Stop, mut now: Instant) -> (u64, ExitReason, u128) {
+    loop {
+        observe_spared_parent(stop, now);
+        match stop.poll(now, false) {
+            None => now = stop.wake_at(),
+            Some(StopStep::Kill(process)) => {
+                let reason = stop.kill_reason(process);
+                stop.on_ended(process);
+                observe_spared_parent(stop, now);
+                return (process.0, reason, now.since(NOW).as_millis());
+            }
+            Some(step) => assert_ne!(step, StopStep::Goodbye),
+        }
+    }
+}
+
+fn observe_spared_parent(stop: &mut Stop, now: Instant) {
+    stop.observe_with(now, false, |_| None, |_| false, [Serial(2)].into_iter());
+}
+
+#[test]
+fn a_spared_parent_ends_at_a_timeout_which_it_extends() {
+    let mut stop = stop_of_a_tree(SECOND * 5);
+    observe_spared_parent(&mut stop, NOW);
+    assert!(!stop.intercept(NOW, process(1, 1), &exit(3, ExitReason::Shutdown), |_| false));
+    assert!(stop.intercept(NOW + SECOND, process(1, 1), &exit(3, ExitReason::Kill), |_| false));
+
+    let kills = [1, 1, 2].map(|at| next_kill_with_spared_parent(&mut stop, NOW + SECOND * at));
+    let (shutdown, killed) = (ExitReason::Shutdown, ExitReason::Killed);
+    assert_eq!(kills, [(2, shutdown, 1_000), (3, killed.clone(), 2_000), (1, killed, 6_000)]);
+}
+
+#[test]
+fn a_spared_parent_postpones_a_handler_only_by_the_time_before_its_turn() {
+    for (turn, deadline) in [(NOW, 4_750), (NOW + SECOND * 2, 6_750)] {
+        let mut stop = stop_of_a_tree(SECOND * 5);
+        observe_spared_parent(&mut stop, NOW);
+        assert!(stop.intercept(turn, process(1, 1), &exit(3, ExitReason::Shutdown), |_| true));
+
+        let kills = [turn, NOW + SECOND * 3, NOW + SECOND * 7]
+            .map(|now| next_kill_with_spared_parent(&mut stop, now))
+            .map(|(process, _, at)| (process, at));
+        assert_eq!(kills, [(2, 2_500), (3, deadline), (1, 9_750)]);
+    }
+}
+
+#[test]
+fn only_a_slow_handler_of_another_process_ends_a_spared_parent() {
+    for (busy, handlers, ends) in [(3, [1, 1], true), (3, [1, 2], false), (2, [1, 1], false)] {
+        let mut stop = stop_of_a_tree(SECOND * 5);
+        let mut now = NOW;
+        let steps = handlers.map(|handler| {
+            let handler_of = |process| (process == Serial(busy)).then_some(handler);
+            stop.observe(now, false, |_| None);
+            stop.observe_with(now, false, handler_of, |_| false, [Serial(2)].into_iter());
+            let step = stop.poll(now, false);
+            now = stop.wake_at();
+            step
+        });
+        assert_eq!(steps, [None, ends.then_some(StopStep::Kill(Serial(2)))]);
+    }
+}
+
 #[test]
 fn a_used_up_grace_period_is_blamed_on_the_slowest_child() {
     let mut stop = stop_of_a_tree(SECOND * 5);

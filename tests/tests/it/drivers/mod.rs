@@ -123,11 +123,8 @@ mod hurried_without_helper {
     in_virtual_time!(hurried_without_helper);
 }
 
-/// The handler gets 250 ms, and in a world each of its steps can take 200 ms.
-#[test]
-fn delayed_without_helper() {
-    on_endpoints(Overlay::Mesh, cases::delayed_without_helper);
-    in_the_service_simulator(Overlay::Mesh, cases::delayed_without_helper);
+mod delayed_without_helper {
+    in_virtual_time!(delayed_without_helper);
 }
 
 mod blocked_without_helper {

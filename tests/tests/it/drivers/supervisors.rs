@@ -252,11 +252,11 @@ pub(super) fn blocked_without_helper(_: [NodeId; 3], log: &Log) -> Case {
     case(supervisor, true, &["ready", "failed", "saved"])
 }
 
-/// Like [`stuck_without_helper`], with a short handler whose turn comes after the handlers' deadline.
+/// Like [`stuck_without_helper`], with a handler whose turn it delays beyond the handlers' deadline.
 pub(super) fn delayed_without_helper(_: [NodeId; 3], log: &Log) -> Case {
     let stall = Step::Cast("database".into(), vec![Step::Sleep(HOUR)]);
-    let work = Step::Cast("worker".into(), vec![Step::Sleep(3 * MOMENT), say("done")]);
-    let save = vec![stall, Step::Call("database".into()), work, Step::Sleep(MOMENT)];
+    let work = Step::Cast("worker".into(), vec![Step::Sleep(70 * MOMENT), say("done")]);
+    let save = vec![stall, Step::Call("database".into()), work, Step::Sleep(50 * MOMENT)];
     let supervisor = Supervisor::new(Strategy::OneForOne)
         .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
         .child(Worker::child(log, "worker", vec![], vec![]))
