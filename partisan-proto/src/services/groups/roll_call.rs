@@ -171,13 +171,19 @@ impl RollCall {
         }
     }
 
-    /// The peers that have sent names in this call.
-    fn callers(&self) -> impl Iterator<Item = NodeId> {
-        self.call.iter().flat_map(|call| call.answered.iter().copied())
+    /// The partners in a full mesh: the neighbors that have sent names, or else the next in turn.
+    fn partners_in_mesh(&self, mut neighbors: Vec<NodeId>, next: Option<NodeId>) -> Vec<NodeId> {
+        neighbors
+            .retain(|node| self.call.as_ref().is_some_and(|call| call.answered.contains(node)));
+        if neighbors.is_empty() { Vec::from_iter(next) } else { neighbors }
     }
 
-    fn expects_any(&self) -> bool {
-        self.call.as_ref().is_some_and(|call| !call.expected.is_empty())
+    /// Whether the neighbors of silent peers are worth a request. If the server of a star takes no part, each
+    /// client would fetch the list of all others, in vain.
+    fn needs_neighbors(&self, can_succeed_alone: bool) -> bool {
+        self.call.as_ref().is_some_and(|call| {
+            !call.answered.is_empty() || (can_succeed_alone && !call.expected.is_empty())
+        })
     }
 
     /// Checks the probes before a tick. Returns the partners that need one.
@@ -281,11 +287,11 @@ impl RollCall {
 }
 
 impl Call {
-    /// Whether this server had a peer to ask, and each required name is present.
+    /// Whether this server had a peer to ask, has dropped no name, and each required name is present.
     fn is_complete(&self) -> bool {
         let is_present =
             |&[first, b, c, d]: &ShortId| self.present.contains(&[first & !REQUIRED, b, c, d]);
-        !self.asked.is_empty() && self.log.iter().all(is_present)
+        !self.asked.is_empty() && self.log.len() < MAX_RECORDS && self.log.iter().all(is_present)
     }
 
     fn add(&mut self, names: impl Iterator<Item = ShortId>) {
@@ -318,10 +324,8 @@ impl GroupServer {
         if self.is_hub(me) {
             partners.retain(|node| self.digests.servers.contains(node));
         } else if !self.is_partial {
-            partners = Vec::from_iter(self.roll_call.callers().filter(|it| partners.contains(it)));
-            if partners.is_empty() {
-                partners.extend(next_in_turn(me, self.compared, self.neighbors(cx.now())));
-            }
+            let next = next_in_turn(me, self.compared, partners.iter().copied());
+            partners = self.roll_call.partners_in_mesh(partners, next);
             peers.clone_from(&partners);
         }
 
@@ -329,10 +333,7 @@ impl GroupServer {
         for partner in self.roll_call.probe(cx.now(), &partners) {
             self.request_records(cx, partner, &[]);
         }
-        // If the server of a star takes no part, each client would fetch the list of all others, in vain.
-        let can_succeed_alone = self.is_hub(me) || self.has_neighbor_churn;
-        let is_useful = self.roll_call.callers().next().is_some()
-            || (can_succeed_alone && self.roll_call.expects_any());
+        let is_useful = self.roll_call.needs_neighbors(self.is_hub(me) || self.has_neighbor_churn);
         self.roll_call.expect_names(&peers, |peer| is_useful.then(|| request_neighbors(cx, peer)));
         let witnessed = self.connected.keys().copied().chain([me]);
         for (partner, message) in self.roll_call.tick(witnessed, &partners) {

@@ -419,11 +419,10 @@ impl GroupServer {
                 suspicion.state = *state;
                 self.records.adopt_heartbeat(state);
                 let stagger = stagger(cx, state.node, self.records.states().count());
-                self.schedule(
-                    cx,
-                    stagger + Cause::NoWitness.timeout(cx),
-                    Task::SuspicionTimeout(*state),
-                );
+                // The challenge may be an old one from a cache, so the time for repairs does not begin anew.
+                let repair_time = (suspicion.began_at + REPAIR_TIME).since(cx.now());
+                let timeout = stagger + repair_time + suspicion_timeout(cx);
+                self.schedule(cx, timeout, Task::SuspicionTimeout(*state));
             }
         } else if self.records.is_dead(state.node) {
             self.records.adopt_heartbeat(state);

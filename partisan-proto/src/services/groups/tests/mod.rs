@@ -4,6 +4,7 @@ mod earlier;
 mod members;
 mod names;
 mod outages;
+mod suspicions;
 
 use alloc::collections::BTreeSet;
 use alloc::format;

@@ -101,10 +101,15 @@ fn a_roll_call_is_repeated_while_a_link_is_congested() {
 }
 
 #[test]
-fn a_roll_call_keeps_no_more_names_than_there_can_be_records() {
+fn a_roll_call_with_more_names_than_there_can_be_records_is_void() {
     let mut call = RollCall::default();
-    join(&mut call, node(2), (0..=MAX_RECORDS as u32).map(u32::to_be_bytes).collect(), vec![]);
-    assert_eq!(complete(&mut call, at(0)).0, MAX_RECORDS);
+    join(
+        &mut call,
+        node(2),
+        (0..=MAX_RECORDS as u32).map(u32::to_be_bytes).collect(),
+        vec![node(MAX_RECORDS as u64)],
+    );
+    assert_eq!(complete(&mut call, at(0)), (MAX_RECORDS, vec![]));
 }
 
 #[test]
