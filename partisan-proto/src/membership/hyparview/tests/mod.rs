@@ -18,6 +18,7 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use std::sync::OnceLock;
 
 use super::*;
 use crate::interface::{Action, Contact};
@@ -46,7 +47,10 @@ fn spec(number: usize) -> Arc<NodeSpec> {
 }
 
 fn id(number: usize) -> NodeId {
-    spec(number).id()
+    // The invariants need many identifiers after each step, and each one is a hash.
+    static IDS: [OnceLock<NodeId>; 128] = [const { OnceLock::new() }; 128];
+    let compute = || spec(number).id();
+    IDS.get(number).map_or_else(compute, |id| *id.get_or_init(compute))
 }
 
 fn intro(number: usize, incarnation: u64) -> Introduction {

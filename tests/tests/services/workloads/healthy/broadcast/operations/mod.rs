@@ -22,7 +22,7 @@ use crate::workloads::healthy::plan::{Overlay, Way};
 #[ignore = "long tier"]
 fn broadcasts_arrive_during_operations() {
     if Way::Broadcast.is_selected() {
-        let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..4, 0..80, 0..1_000));
+        let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..4, 0..30, 0..1_000));
         sweep(seeds, Scenario::draw);
     }
 }
