@@ -12,7 +12,9 @@ use partisan_tokio::{
     SpawnOptions, Topic,
 };
 
-use crate::support::{MINUTE, Outcome, cluster, ms, pass, start_unjoined};
+use crate::support::{
+    MINUTE, Outcome, cluster, cluster_with, ms, partial_view, pass, start_unjoined,
+};
 
 /// The default of `KeyedOptions::max_servers`.
 const MAX_SERVERS: usize = 1 << 17;
@@ -123,13 +125,18 @@ impl AsyncServer for Document {
 #[test]
 #[ignore = "long tier"]
 fn the_calls_that_wait_for_a_dead_host_fail_none_to_healthy_hosts() {
-    for (is_silent, latency) in [(false, 1), (true, 1), (false, 25)] {
+    let cases =
+        [(true, false, 1), (true, true, 1), (true, false, 25), (false, false, 1), (false, true, 1)];
+    for (is_mesh, is_silent, latency) in cases {
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
             _ = simulation.network().clone().latency(ms(latency), ms(latency));
-            let cluster = cluster(&simulation, 3).await?;
-            let voters = Vec::from_iter(cluster.nodes().iter().map(Node::name));
+            let cluster = match is_mesh {
+                true => cluster(&simulation, 3).await?,
+                false => cluster_with(&simulation, 10, partial_view(MINUTE)).await?,
+            };
+            let voters = Vec::from_iter(cluster.nodes()[..3].iter().map(Node::name));
             let mut kinds = Vec::new();
-            for node in cluster.nodes() {
+            for node in &cluster.nodes()[..3] {
                 let leases = node.leases(LeaseOptions::new(&voters)).await?;
                 kinds.push(
                     Keyed::start(&leases, KeyedOptions::new("documents")?, |_| Document).await?,
@@ -153,7 +160,7 @@ fn the_calls_that_wait_for_a_dead_host_fail_none_to_healthy_hosts() {
                     kinds[0].call(&key.to_string(), &texts[usize::from(*host == dead)]).await;
                 assert!(
                     outcome.is_ok() || *host == dead,
-                    "{is_silent}, {latency} ms, {key}: {outcome:?}"
+                    "{is_mesh}, {is_silent}, {latency} ms, {key}: {outcome:?}"
                 );
                 outcome
             }))
