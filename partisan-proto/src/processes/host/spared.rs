@@ -2,7 +2,7 @@
 //!
 //! Such a *spared* parent may wait for the process that is gone, while it holds a lock that others need in order
 //! to stop. The node cannot see that. So the time in which one runs extends the timeouts that have begun.
-//! The deadline of handlers has little room to move, so a slow handler ends the spared parents instead.
+//! A slow handler may need all the time that a shutdown has to spare, so it ends the spared parents.
 
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, Serial};
@@ -23,6 +23,8 @@ pub(super) struct SparedParents {
     delay: Duration,
     /// For each child that is stopping, that delay when its supervisor asked it to.
     delay_before: OrderedMap<Serial, Duration>,
+    /// The stopping children that the delay may keep alive for longer, with any locks that they hold.
+    lingering: OrderedSet<Serial>,
     /// The children whose shutdown timeouts were extended, by their new deadlines.
     extended: OrderedSet<(Instant, Serial)>,
 }
@@ -36,6 +38,7 @@ impl SparedParents {
             handlers: OrderedSet::new(),
             delay: Duration::ZERO,
             delay_before: OrderedMap::new(),
+            lingering: OrderedSet::new(),
             extended: OrderedSet::new(),
         }
     }
@@ -64,9 +67,21 @@ impl SparedParents {
         }
     }
 
-    /// Records that a child's shutdown timeout begins.
+    /// Records that a child's shutdown timeout begins. Beside a lingering child, the whole delay counts for it.
     pub(super) fn begin_timeout(&mut self, now: Instant, child: Serial) {
-        self.delay_before.insert(child, self.delay_at(now));
+        let before = if self.lingering.is_empty() { self.delay_at(now) } else { Duration::ZERO };
+        self.delay_before.insert(child, before);
+    }
+
+    /// Records that a child without children begins to stop. `is_finishing` says that it does not trap exits.
+    pub(super) fn begin_turn(&mut self, child: Serial, is_finishing: bool) {
+        if self.running.is_some() || is_finishing {
+            self.lingering.insert(child);
+        }
+    }
+
+    pub(super) fn on_ended(&mut self, process: Serial) {
+        self.lingering.remove(&process);
     }
 
     /// Extends that timeout, which has just expired, and ends the spared parents instead. Returns `false` if
@@ -103,7 +118,7 @@ impl SparedParents {
         parents.into_iter().chain(self.extended.first().map(|(at, _)| *at)).min()
     }
 
-    fn delay_at(&self, now: Instant) -> Duration {
+    pub(super) fn delay_at(&self, now: Instant) -> Duration {
         self.delay + self.running.map_or(Duration::ZERO, |(_, at)| now.min(self.end_at).since(at))
     }
 }

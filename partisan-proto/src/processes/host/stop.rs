@@ -52,12 +52,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A supervised process outlives the linked processes that it has spawned. Such a *spared* parent may
 /// block others, so it ends before its turn, with `Shutdown`, when:
 ///
-/// - the time has passed that the Handlers phase could have taken,
+/// - half of the grace period, or 2.5 s at most, has passed since the Handlers phase began,
 /// - a child's timeout expires, or
-/// - a process that is not spared and does not trap exits stays in one handler for 0.25 to 0.5 s.
+/// - a process that does not trap exits stays in one handler for 0.25 to 0.5 s. A spared one counts only
+///   in its own turn.
 ///
 /// Its time extends the processes' phase, the running timeouts of children, and the deadline of the
-/// handlers whose turns it may have delayed. It cannot extend a timeout within a `terminate`.
+/// handlers whose turns it may have delayed. It extends neither a timeout within a `terminate`, nor
+/// the limit of the whole shutdown. So a parent that blocks without its linked process should trap exits.
 ///
 /// Most drivers leave all this to [`ProcessHost::stop`](crate::process_host::ProcessHost::stop). One
 /// with its own host first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
@@ -74,7 +76,7 @@ pub struct Stop {
     /// The deadline that all handlers share.
     handlers_end_at: Instant,
     /// When supervisors stop waiting for handlers. It is earlier by the reserve of the library
-    /// servers, so that siblings can still have a whole grace period.
+    /// servers, so that siblings can still have a whole grace period. Spared parents postpone it.
     supervised_end_at: Instant,
     until: Instant,
     phase: Phase,
@@ -186,6 +188,7 @@ impl Stop {
         self.running.remove(&process);
         self.services.remove(&process);
         self.supervised.on_ended(process);
+        self.spared.on_ended(process);
         let children = Vec::from_iter(self.children_of(process));
         self.pending_exit_requests.extend(children);
     }
@@ -228,10 +231,14 @@ impl Stop {
                 self.supervised.begin_timeout(now, child);
                 false
             }
-            ExitReason::Shutdown if now < self.supervised_end_at && can_finish(child) => {
-                self.supervised.add_finishing(now, child);
-                self.pending_exit_requests.push_back(child);
-                true
+            ExitReason::Shutdown => {
+                let is_finishing = now < self.supervised_end_at && can_finish(child);
+                self.spared.begin_turn(child, is_finishing);
+                if is_finishing {
+                    self.supervised.add_finishing(now, child);
+                    self.pending_exit_requests.push_back(child);
+                }
+                is_finishing
             }
             _ => false,
         }
@@ -284,7 +291,7 @@ impl Stop {
         {
         }
         let is_busy = has_functions || !handlers.is_empty();
-        let deadline = self.handlers_end_at;
+        let deadline = self.handlers_end_at + self.spared.delay_at(now);
         self.next_poll = (is_busy && now < deadline).then(|| deadline.min(now + POLL_INTERVAL));
     }
 
@@ -316,16 +323,17 @@ impl Stop {
             let parent = spared.find(|parent| self.running.contains(parent));
             let delay = self.spared.observe(now, parent);
             self.spared.check_handlers(now, || {
-                // The others may be saving their state, or serving a sibling that does.
-                let spared = OrderedSet::from_iter(spared.chain(parent));
+                // A parent may serve a sibling that saves, until its own turn.
+                let serving = spared.chain(parent).filter(|it| !self.supervised.is_finishing(*it));
+                let serving = OrderedSet::from_iter(serving);
                 let awaited =
-                    self.running.iter().filter(|it| !traps_exits(**it) && !spared.contains(it));
+                    self.running.iter().filter(|it| !traps_exits(**it) && !serving.contains(it));
                 awaited.filter_map(|&process| Some((process, handler_of(process)?))).collect()
             });
 
             let wait = self.supervised.take_wait(now);
             self.extend_processes(delay + wait);
-            // Time in which a handler was already awaited has delayed no turn.
+            // The wait for a handler would have delayed the later turns anyway.
             self.supervised_end_at = self.supervised_end_at + delay.saturating_sub(wait);
         }
     }

@@ -49,6 +49,10 @@ impl SupervisedStops {
         self.finishing.first().copied()
     }
 
+    pub(super) fn is_finishing(&self, child: Serial) -> bool {
+        self.finishing.contains(&child)
+    }
+
     pub(super) const fn is_waiting(&self) -> bool {
         self.waits_since.is_some()
     }

@@ -423,19 +423,53 @@ fn a_spared_parent_postpones_a_handler_only_by_the_time_before_its_turn() {
 }
 
 #[test]
-fn only_a_slow_handler_of_another_process_ends_a_spared_parent() {
-    for (busy, handlers, ends) in [(3, [1, 1], true), (3, [1, 2], false), (2, [1, 1], false)] {
+fn only_a_slow_handler_that_serves_no_save_ends_a_spared_parent() {
+    // Who is busy in which handlers, whose turn it is, and whether the parent ends.
+    for (busy, handlers, turn, ends) in [
+        (3, [1, 1], 3, true),
+        (3, [1, 2], 3, false),
+        (1, [1, 1], 3, false),
+        (2, [1, 1], 3, false),
+        (2, [1, 1], 2, true),
+    ] {
         let mut stop = stop_of_a_tree(SECOND * 5);
+        assert!(stop.intercept(NOW, process(1, 1), &exit(turn, ExitReason::Shutdown), |_| true));
+        assert_eq!(stop.poll(NOW, false), Some(StopStep::Ask(Serial(turn))));
+
         let mut now = NOW;
         let steps = handlers.map(|handler| {
             let handler_of = |process| (process == Serial(busy)).then_some(handler);
             stop.observe(now, false, |_| None);
-            stop.observe_with(now, false, handler_of, |_| false, [Serial(2)].into_iter());
+            stop.observe_with(
+                now,
+                false,
+                handler_of,
+                |it| it == SUPERVISOR,
+                [Serial(2)].into_iter(),
+            );
             let step = stop.poll(now, false);
             now = stop.wake_at();
             step
         });
         assert_eq!(steps, [None, ends.then_some(StopStep::Kill(Serial(2)))]);
+    }
+}
+
+#[test]
+fn a_later_timeout_is_extended_only_beside_a_child_that_a_spared_parent_has_given_time() {
+    for is_beside in [true, false] {
+        let mut stop = stop_of_a_tree(SECOND * 5);
+        stop.add(Serial(4), Role::ChildOf(SUPERVISOR));
+        observe_spared_parent(&mut stop, NOW);
+        stop.intercept(NOW, process(1, 1), &exit(3, ExitReason::Shutdown), |_| false);
+        assert_eq!(next_kill_with_spared_parent(&mut stop, NOW).0, 2);
+        if !is_beside {
+            stop.on_ended(Serial(3));
+        }
+
+        stop.intercept(NOW + SECOND * 3, process(1, 1), &exit(4, ExitReason::Shutdown), |_| false);
+        let kill = exit(4, ExitReason::Kill);
+        assert_eq!(stop.intercept(NOW + SECOND * 4, process(1, 1), &kill, |_| false), is_beside);
     }
 }
 

@@ -315,7 +315,7 @@ impl GroupServer {
         }
 
         debug!(cx, "node suspected", peer = node, reason = Variant(&cause));
-        self.suspicions.by_node.insert(node, Suspicion::new(cx.now(), state, cause));
+        self.suspicions.by_node.insert(node, Suspicion::new(cx.now() + delay, state, cause));
 
         let stagger = stagger(cx, node, self.records.states().count());
         self.schedule(cx, delay + stagger, Task::LastChallenge(state));
