@@ -1,8 +1,12 @@
 //! The supervised parents that outlive their linked processes during the shutdown of a node.
 //!
 //! Such a *spared* parent may wait for the process that is gone, while it holds a lock that others need in order
-//! to stop. The node cannot see that. So the time in which one runs extends the timeouts that have begun.
+//! to stop. The node cannot see that. So when the first deadline expires that such a parent may have cost
+//! time, all timeouts *pause* for that long. They pause together, because children may wait for each other.
+//!
 //! A slow handler may need all the time that a shutdown has to spare, so it ends the spared parents.
+
+use core::ops::Range;
 
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, Serial};
@@ -21,10 +25,10 @@ pub(super) struct SparedParents {
     handlers: OrderedSet<(Serial, u64)>,
     /// For how long any of them has run before `end_at`.
     delay: Duration,
-    /// For each child that is stopping, that delay when its supervisor asked it to.
-    delay_before: OrderedMap<Serial, Duration>,
-    /// The stopping children that the delay may keep alive for longer, with any locks that they hold.
-    lingering: OrderedSet<Serial>,
+    /// For each child that is stopping, when its supervisor asked it to, and the delay until then.
+    timeouts: OrderedMap<Serial, (Instant, Duration)>,
+    /// Empty until the one pause begins.
+    pause: Range<Instant>,
     /// The children whose shutdown timeouts were extended, by their new deadlines.
     extended: OrderedSet<(Instant, Serial)>,
 }
@@ -37,8 +41,8 @@ impl SparedParents {
             check_at: Instant::ZERO,
             handlers: OrderedSet::new(),
             delay: Duration::ZERO,
-            delay_before: OrderedMap::new(),
-            lingering: OrderedSet::new(),
+            timeouts: OrderedMap::new(),
+            pause: Range::default(),
             extended: OrderedSet::new(),
         }
     }
@@ -67,35 +71,31 @@ impl SparedParents {
         }
     }
 
-    /// Records that a child's shutdown timeout begins. Beside a lingering child, the whole delay counts for it.
+    /// Records that a child's shutdown timeout begins.
     pub(super) fn begin_timeout(&mut self, now: Instant, child: Serial) {
-        let before = if self.lingering.is_empty() { self.delay_at(now) } else { Duration::ZERO };
-        self.delay_before.insert(child, before);
+        self.timeouts.insert(child, (now, self.delay_at(now)));
     }
 
-    /// Records that a child without children begins to stop. `is_finishing` says that it does not trap exits.
-    pub(super) fn begin_turn(&mut self, child: Serial, is_finishing: bool) {
-        if self.running.is_some() || is_finishing {
-            self.lingering.insert(child);
+    /// Pauses all timeouts during `span`, unless they have had their pause.
+    pub(super) fn pause(&mut self, span: Range<Instant>) {
+        if self.pause.is_empty() {
+            self.pause = span;
         }
     }
 
-    pub(super) fn on_ended(&mut self, process: Serial) {
-        self.lingering.remove(&process);
-    }
-
-    /// Extends that timeout, which has just expired, and ends the spared parents instead. Returns `false` if
-    /// none has run in that time.
+    /// Extends a timeout that has just expired, and ends the spared parents instead. Returns `false` if it has
+    /// overlapped with neither one of those nor the pause.
     pub(super) fn extend_timeout(&mut self, now: Instant, child: Serial) -> bool {
+        let Some((began_at, before)) = self.timeouts.remove(&child) else { return false };
         let delay = self.delay_at(now);
-        if self.delay_before.remove(&child).is_none_or(|before| before == delay) {
-            return false;
+        if before < delay {
+            // The child may be waiting for one that began earlier, so the delay before its turn counts too.
+            self.pause(now..now + delay);
+            self.end_at = self.end_at.min(now);
         }
 
-        // The child may be waiting for one that began earlier, so it gets the delay before its own turn too.
-        self.extended.insert((now + delay, child));
-        self.end_at = self.end_at.min(now);
-        true
+        let extension = self.pause.end.since(self.pause.start.max(began_at)).max(delay - before);
+        !extension.is_zero() && self.extended.insert((now + extension, child))
     }
 
     pub(super) fn is_running(&self, process: Serial) -> bool {

@@ -57,9 +57,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// - a process that does not trap exits stays in one handler for 0.25 to 0.5 s. A spared one counts only
 ///   in its own turn.
 ///
-/// Its time extends the processes' phase, the running timeouts of children, and the deadline of the
-/// handlers whose turns it may have delayed. It extends neither a timeout within a `terminate`, nor
-/// the limit of the whole shutdown. So a parent that blocks without its linked process should trap exits.
+/// Its time extends the processes' phase, the wait for functions and casts, and the deadline of the
+/// handlers whose turns it may have delayed. If a child needs it, the timeouts of all children pause
+/// once for that long. It extends neither a timeout within a `terminate`, nor the limit of the whole
+/// shutdown. So a parent that blocks without its linked process should trap exits.
 ///
 /// Most drivers leave all this to [`ProcessHost::stop`](crate::process_host::ProcessHost::stop). One
 /// with its own host first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
@@ -76,7 +77,9 @@ pub struct Stop {
     /// The deadline that all handlers share.
     handlers_end_at: Instant,
     /// When supervisors stop waiting for handlers. It is earlier by the reserve of the library
-    /// servers, so that siblings can still have a whole grace period. Spared parents postpone it.
+    /// servers, so that siblings can still have a whole grace period.
+    supervised_due_at: Instant,
+    /// That time, as spared parents have postponed it.
     supervised_end_at: Instant,
     until: Instant,
     phase: Phase,
@@ -139,11 +142,13 @@ pub enum StopStep {
 impl Stop {
     /// Begins a shutdown in which processes have `grace` to exit.
     pub(super) fn new(now: Instant, grace: Duration) -> Self {
+        let supervised_due_at = now + (grace - services_reserve(grace));
         let until = now + max_in_flight_wait(grace);
         Self {
             grace,
             handlers_end_at: now + grace,
-            supervised_end_at: now + (grace - services_reserve(grace)),
+            supervised_due_at,
+            supervised_end_at: supervised_due_at,
             until,
             phase: Phase::Handlers,
             running: OrderedSet::new(),
@@ -188,7 +193,6 @@ impl Stop {
         self.running.remove(&process);
         self.services.remove(&process);
         self.supervised.on_ended(process);
-        self.spared.on_ended(process);
         let children = Vec::from_iter(self.children_of(process));
         self.pending_exit_requests.extend(children);
     }
@@ -225,20 +229,17 @@ impl Stop {
         }
         match reason {
             ExitReason::Kill => {
+                self.pause_for_late_handler(now);
                 self.spared.extend_timeout(now, child) || self.supervised.extend_timeout(now, child)
             }
             ExitReason::Shutdown if is_supervisor => {
                 self.supervised.begin_timeout(now, child);
                 false
             }
-            ExitReason::Shutdown => {
-                let is_finishing = now < self.supervised_end_at && can_finish(child);
-                self.spared.begin_turn(child, is_finishing);
-                if is_finishing {
-                    self.supervised.add_finishing(now, child);
-                    self.pending_exit_requests.push_back(child);
-                }
-                is_finishing
+            ExitReason::Shutdown if now < self.supervised_end_at && can_finish(child) => {
+                self.supervised.add_finishing(now, child);
+                self.pending_exit_requests.push_back(child);
+                true
             }
             _ => false,
         }
@@ -331,16 +332,24 @@ impl Stop {
                 awaited.filter_map(|&process| Some((process, handler_of(process)?))).collect()
             });
 
+            self.pause_for_late_handler(now);
             let wait = self.supervised.take_wait(now);
             self.extend_processes(delay + wait);
-            // The wait for a handler would have delayed the later turns anyway.
+            // A handler that is already awaited keeps its deadline, because its siblings need the rest.
             self.supervised_end_at = self.supervised_end_at + delay.saturating_sub(wait);
+        }
+    }
+
+    /// Pauses the timeouts if a handler uses the time by which spared parents have postponed its deadline.
+    fn pause_for_late_handler(&mut self, now: Instant) {
+        if self.supervised.is_waiting() && now >= self.supervised_due_at {
+            self.spared.pause(self.supervised_due_at..self.supervised_end_at);
         }
     }
 
     /// Lengthens the processes' phase, within the limit of the whole shutdown.
     fn extend_processes(&mut self, by: Duration) {
-        let limit = self.handlers_end_at + (self.grace - services_reserve(self.grace));
+        let limit = self.supervised_due_at + self.grace;
         self.until = (self.until + by).min(limit).max(self.until);
     }
 

@@ -456,20 +456,30 @@ fn only_a_slow_handler_that_serves_no_save_ends_a_spared_parent() {
 }
 
 #[test]
-fn a_later_timeout_is_extended_only_beside_a_child_that_a_spared_parent_has_given_time() {
-    for is_beside in [true, false] {
+fn all_timeouts_pause_together_and_only_once() {
+    // Child 3 outlasts its own timeout or the handlers' deadline by a second. Child 4 has a timeout of one second.
+    for (is_finishing, begins, killed_at) in
+        [(false, 1_500, 3_000), (false, 2_000, 3_000), (true, 4_000, 6_000)]
+    {
         let mut stop = stop_of_a_tree(SECOND * 5);
         stop.add(Serial(4), Role::ChildOf(SUPERVISOR));
+        let signal = |stop: &mut Stop, at, child, reason| {
+            stop.intercept(at, process(1, 1), &exit(child, reason), |_| is_finishing && child == 3)
+        };
         observe_spared_parent(&mut stop, NOW);
-        stop.intercept(NOW, process(1, 1), &exit(3, ExitReason::Shutdown), |_| false);
-        assert_eq!(next_kill_with_spared_parent(&mut stop, NOW).0, 2);
-        if !is_beside {
-            stop.on_ended(Serial(3));
-        }
+        signal(&mut stop, NOW + SECOND * is_finishing.into(), 3, ExitReason::Shutdown);
+        assert!(is_finishing || signal(&mut stop, NOW + SECOND, 3, ExitReason::Kill));
+        assert_eq!(next_kill_with_spared_parent(&mut stop, NOW + SECOND).0, 2);
 
-        stop.intercept(NOW + SECOND * 3, process(1, 1), &exit(4, ExitReason::Shutdown), |_| false);
-        let kill = exit(4, ExitReason::Kill);
-        assert_eq!(stop.intercept(NOW + SECOND * 4, process(1, 1), &kill, |_| false), is_beside);
+        let turn = NOW + Duration::from_millis(begins);
+        signal(&mut stop, turn, 4, ExitReason::Shutdown);
+        let is_extended = signal(&mut stop, turn + SECOND, 4, ExitReason::Kill);
+        assert_eq!(is_extended, begins + 1_000 < killed_at);
+        if is_extended {
+            stop.on_ended(Serial(3));
+            let kill = next_kill_with_spared_parent(&mut stop, turn + SECOND);
+            assert_eq!(kill, (4, ExitReason::Killed, killed_at.into()));
+        }
     }
 }
 

@@ -84,6 +84,7 @@ pub(super) struct Suspicions {
 struct Suspicion {
     /// The record of the node at the end of the session.
     state: RecordState,
+    /// When the timeout begins, which may be after a delay.
     began_at: Instant,
     /// Whether any server has challenged the node since the session ended.
     is_challenged: bool,

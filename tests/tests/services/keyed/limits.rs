@@ -12,9 +12,7 @@ use partisan_tokio::{
     SpawnOptions, Topic,
 };
 
-use crate::support::{
-    MINUTE, Outcome, cluster, cluster_with, ms, partial_view, pass, start_unjoined,
-};
+use crate::support::{MINUTE, Outcome, join_as_tree, ms, partial_view, pass, start_unjoined};
 
 /// The default of `KeyedOptions::max_servers`.
 const MAX_SERVERS: usize = 1 << 17;
@@ -130,10 +128,10 @@ fn the_calls_that_wait_for_a_dead_host_fail_none_to_healthy_hosts() {
     for (is_mesh, is_silent, latency) in cases {
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
             _ = simulation.network().clone().latency(ms(latency), ms(latency));
-            let cluster = match is_mesh {
-                true => cluster(&simulation, 3).await?,
-                false => cluster_with(&simulation, 10, partial_view(MINUTE)).await?,
-            };
+            let (count, config) =
+                if is_mesh { (3, Config::default()) } else { (10, partial_view(MINUTE)) };
+            let cluster = start_unjoined(&simulation, count, config).await?;
+            join_as_tree(&cluster, count, ms(100)).await?;
             let voters = Vec::from_iter(cluster.nodes()[..3].iter().map(Node::name));
             let mut kinds = Vec::new();
             for node in &cluster.nodes()[..3] {

@@ -62,7 +62,7 @@ fn gossip_restarts_a_suspicion_at_once_but_a_challenge_gets_no_new_time_for_repa
 
     let by_challenge =
         |server: &mut Server, state| server.message(MemberMessage::Challenge(state).write());
-    assert_eq!(time_after(1, by_challenge), whole - 1_000);
+    assert_eq!(time_after(1, by_challenge), time_after(1, |_, _| {}));
     assert_eq!(time_after(4, by_challenge), whole - 3_000);
 }
 
