@@ -1,8 +1,8 @@
 //! The supervised parents that outlive their linked processes during the shutdown of a node.
 //!
 //! Such a *spared* parent may wait for the process that is gone, while it holds a lock that others need in order
-//! to stop. The node cannot see that. So when the first deadline expires that such a parent may have cost
-//! time, all timeouts *pause* for that long. They pause together, because children may wait for each other.
+//! to stop. The node cannot see that. So when a timeout that has overlapped with such a parent first expires, all
+//! timeouts *pause* for as long as the parent has run. They pause together, because children may wait for each other.
 //!
 //! A slow handler may need all the time that a shutdown has to spare, so it ends the spared parents.
 

@@ -58,9 +58,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///   in its own turn.
 ///
 /// Its time extends the processes' phase, the wait for functions and casts, and the deadline of the
-/// handlers whose turns it may have delayed. If a child needs it, the timeouts of all children pause
-/// once for that long. It extends neither a timeout within a `terminate`, nor the limit of the whole
-/// shutdown. So a parent that blocks without its linked process should trap exits.
+/// handlers whose turns it may have delayed. The timeouts of all children pause once for that long, when
+/// such a handler passes its usual deadline, or a timeout expires that has overlapped with the parent.
+///
+/// That time extends neither a timeout within a `terminate`, nor the limit of the whole shutdown. So a
+/// parent that blocks without its linked process should trap exits. Separate trees stop in no defined
+/// order, so a child may time out while it waits for a lock that another tree holds.
 ///
 /// Most drivers leave all this to [`ProcessHost::stop`](crate::process_host::ProcessHost::stop). One
 /// with its own host first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
