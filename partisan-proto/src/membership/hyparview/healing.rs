@@ -20,7 +20,8 @@ const CHECKS_PER_SHUFFLE: usize = 2;
 /// If the overlay extends beyond a node's neighbors, a shuffle from a non-neighbor is expected
 /// within this many shuffle intervals.
 const CLIQUE_TIMEOUT_SHUFFLES: u32 = 6;
-/// The minimum time between two merges that evict a neighbor, in healing intervals.
+/// The minimum time between two merges that evict a neighbor, in healing intervals. The failure of a
+/// neighbor ends that wait.
 const MERGE_COOLDOWN: u32 = 20;
 
 impl HyParView {

@@ -347,6 +347,10 @@ impl HyParView {
                     self.passive.suspect(node);
                     self.on_link_failed(cx.now, has_lasted);
                 }
+                // This may be a new partition, which no earlier merge has healed.
+                if !reason.is_on_purpose() {
+                    self.last_merge = None;
+                }
                 self.search_after_loss(cx, node, reason);
             }
             State::Dialing(purpose) | State::Requested(purpose) => {

@@ -244,6 +244,13 @@ fn run(test: impl AsyncFn(Simulation) + Sync) {
     });
 }
 
+#[test]
+#[ignore = "long tier"]
+fn hyparview_merges_again_soon_after_an_earlier_partition() {
+    let has_faults = true;
+    [7066, 7136].into_iter().for_each(|seed| sweep(seed..seed + 1, has_faults));
+}
+
 fn seeds() -> Range<u64> {
     range("PARTISAN_SIM_SEEDS", 0..tier::pick_with_nightly(2, 15, 300))
 }
