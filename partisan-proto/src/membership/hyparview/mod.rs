@@ -150,6 +150,7 @@ pub struct HyParView {
     contacts: FallbackContacts,
     anonymous_dials: AnonymousDials,
     former: PreviousAddresses,
+    /// When this node last merged, unless a neighbor has failed since.
     last_merge: Option<Instant>,
     /// When a shuffle last arrived whose origin is not a neighbor.
     last_non_neighbor_shuffle: Instant,

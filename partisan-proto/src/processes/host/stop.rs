@@ -339,7 +339,7 @@ impl Stop {
             let wait = self.supervised.take_wait(now);
             self.extend_processes(delay + wait);
             // A handler that is already awaited keeps its deadline, because its siblings need the rest.
-            self.supervised_end_at = self.supervised_end_at + delay.saturating_sub(wait);
+            self.supervised_end_at += delay.saturating_sub(wait);
         }
     }
 
