@@ -496,8 +496,12 @@ impl Records {
     }
 
     /// The changes that another server lacks, and whether more remain than fit into one message.
-    /// `theirs` must be sorted by node. Unless `all` is set, only the nodes in it are covered.
-    pub(super) fn newer(&self, theirs: &[RecordState], all: bool) -> (Vec<RecordPart>, bool) {
+    /// `theirs` must be sorted by node. Of the records that are not in it, `is_offered` selects some.
+    pub(super) fn newer(
+        &self,
+        theirs: &[RecordState],
+        is_offered: impl Fn(&RecordState) -> bool,
+    ) -> (Vec<RecordPart>, bool) {
         let mut parts = Vec::new();
         let mut room = MAX_CHANGES;
         for record in self.by_node.values().filter(|record| !record.is_dead) {
@@ -505,7 +509,7 @@ impl Records {
             let known = known.ok().map(|place| &theirs[place]);
             let newer = match known {
                 Some(known) => is_newer(&record.state, known),
-                None => all,
+                None => is_offered(&record.state),
             };
             if !newer {
                 continue;

@@ -251,6 +251,13 @@ fn hyparview_merges_again_soon_after_an_earlier_partition() {
     [7066, 7136].into_iter().for_each(|seed| sweep(seed..seed + 1, has_faults));
 }
 
+#[test]
+#[ignore = "long tier"]
+fn a_node_that_wakes_from_a_pause_revives_no_dead_neighbor() {
+    let has_faults = true;
+    sweep(7001..7002, has_faults);
+}
+
 fn seeds() -> Range<u64> {
     range("PARTISAN_SIM_SEEDS", 0..tier::pick_with_nightly(2, 15, 300))
 }

@@ -11,7 +11,8 @@
 //!
 //! The list differs from the group in two cases. A node without any peer cannot tell who is alive, so it soon
 //! lists only itself. And a node that is new or was isolated leaves out the nodes whose departure its peers
-//! know: it may still have their records, or get them from a broadcast cache.
+//! know: it may still have their records, or get them from a broadcast cache. It does not pass those
+//! records on either.
 
 mod entry;
 mod list;
@@ -29,8 +30,8 @@ use serde::{Deserialize, Serialize};
 use self::list::{Departure, List, Listed};
 use super::catch_up::catch_up_timeout;
 use super::exchange::{BATCH_DELAY, Task};
-use super::records::{Change, MAX_RECORDS, Records, is_no_fresher};
-use super::suspicion::suspicion_timeout;
+use super::records::{Change, DEPARTED_TTL, MAX_RECORDS, Records, is_no_fresher};
+use super::suspicion::{Cause, suspicion_timeout};
 use super::values::Values;
 use super::{GroupServer, MAX_WAITING, Place, RecordState};
 use crate::interface::Server;
@@ -137,7 +138,7 @@ impl Roster {
     }
 
     /// Keeps these nodes from being added to the list, unless they show a higher heartbeat.
-    pub(super) fn on_departed(&mut self, until: Instant, states: Vec<RecordState>) {
+    fn on_departed(&mut self, until: Instant, states: Vec<RecordState>) {
         for state in states.into_iter().take(MAX_RECORDS - self.departed.len()) {
             if !self.has_departed(&state) {
                 self.departed.insert(state.node, (state, until));
@@ -210,7 +211,7 @@ impl Roster {
         }
     }
 
-    fn has_departed(&self, state: &RecordState) -> bool {
+    pub(super) fn has_departed(&self, state: &RecordState) -> bool {
         self.departed.get(&state.node).is_some_and(|(last, _)| is_no_fresher(state, last))
     }
 
@@ -293,6 +294,26 @@ impl GroupServer {
         }
     }
 
+    /// Takes the departures that a peer knows. A higher heartbeat from before this node's isolation proves
+    /// nothing, since it may have been the last. Such a node has to send a new one.
+    pub(super) fn on_departed(&mut self, cx: &mut ActorContext<'_>, mut states: Vec<RecordState>) {
+        for departed in &mut states {
+            if self.awaits_departed()
+                && let Some(own) = self.records.state(departed.node)
+                && own.server == departed.server
+                && own.beat > departed.beat
+                && own.node != cx.me().node
+                && !self.connected.contains_key(&own.node)
+            {
+                departed.beat = own.beat;
+                self.suspect_indirectly(cx, own.node, Cause::NoWitness, Duration::ZERO);
+            }
+        }
+        if let Some(roster) = &mut self.roster {
+            roster.on_departed(cx.now() + DEPARTED_TTL, states);
+        }
+    }
+
     /// Notes that a member has joined or left the hidden group.
     pub(super) fn on_roster_member(
         &mut self,
@@ -353,9 +374,9 @@ impl GroupServer {
 
     /// Brings the list up to date with the hidden group, and serves its followers and waiting reads.
     pub(super) fn flush_roster(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(roster) = &mut self.roster else { return };
         let me = cx.me();
-        let awaits_departed = self.catch_up.as_ref().is_some_and(|it| !it.has_compared());
+        let awaits_departed = self.awaits_departed();
+        let Some(roster) = &mut self.roster else { return };
 
         roster.update_list(me.node, &self.records, &self.values, awaits_departed);
 
@@ -399,6 +420,11 @@ impl GroupServer {
         roster.update_list(cx.me().node, &self.records, &self.values, awaits_departed);
         let entries = roster.list.entries();
         roster.first_reads.take().into_iter().flatten().for_each(|it| it.reply(cx, &entries));
+    }
+
+    /// Whether this node is new or was isolated, and has not compared its records with a peer since.
+    fn awaits_departed(&self) -> bool {
+        self.catch_up.as_ref().is_some_and(|it| !it.has_compared())
     }
 
     fn set_standing(&mut self, standing: Standing) {

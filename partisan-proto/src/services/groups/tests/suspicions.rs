@@ -4,6 +4,7 @@ use super::super::messages::{MemberMessage, gossip_name};
 use super::super::records::unwitnessed;
 use super::*;
 use crate::interface::{ReachNews, Signal};
+use crate::processes::envelope::as_cast;
 use crate::types::CloseReason;
 
 const PEER: u64 = 5;
@@ -83,4 +84,49 @@ fn the_witness_with_the_highest_heartbeat_corrects_a_verdict_first() {
         time_to_verdict(&mut server)
     });
     assert_eq!(times, [50, 100]);
+}
+
+/// Whether the server sends the suspect's record to a peer that lacks it.
+fn passes_on_suspect(server: &mut Server) -> bool {
+    let from = NodeId::from_u64(PEER);
+    server.take_effects();
+    server.message(GroupNews::Compare { from, known: vec![], all: true, mutual: false }.write());
+    server.run();
+
+    let parts = server.take_effects().into_iter().find_map(|effect| {
+        let Effect::Send(send) = effect else { return None };
+        let GroupNews::Answer { parts, .. } = postcard::from_bytes(as_cast(&send.payload)?).ok()?
+        else {
+            return None;
+        };
+        Some(parts)
+    });
+    parts.unwrap().iter().any(|part| part.state.node.as_u64() == SUSPECT)
+}
+
+#[test]
+fn a_heartbeat_from_before_an_isolation_revives_nobody() {
+    for is_alive in [false, true] {
+        let (mut server, state) = start();
+        server.signal(Signal::Reach(ReachNews::Roster));
+        server.signal(Signal::NodeDown {
+            instance: instance(PEER),
+            reason: CloseReason::PingTimeout,
+        });
+        connect(&mut server, PEER);
+        let [older, newer] =
+            [state.beat - 1, state.beat + 1].map(|beat| RecordState { beat, ..state });
+        server.message(MemberMessage::Departed(vec![older]).write());
+        if is_alive {
+            server.message(GroupNews::Record(RecordPart::empty(newer)).write());
+        }
+        assert_eq!(passes_on_suspect(&mut server), is_alive);
+
+        server.advance(Duration::from_secs(7));
+        let members = Vec::from_iter(is_alive.then(|| process(SUSPECT, 1)));
+        assert_eq!(
+            ask(&mut server, &GroupCall::Processes(name("room"))),
+            GroupReply::Processes(members)
+        );
+    }
 }
