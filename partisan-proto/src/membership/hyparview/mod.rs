@@ -347,10 +347,8 @@ impl HyParView {
                 if !was_exchanged {
                     self.passive.suspect(node);
                     self.on_link_failed(cx.now, has_lasted);
-                }
-                // This may be a new partition, which no earlier merge has healed.
-                if !reason.is_on_purpose() {
-                    self.last_merge = None;
+                    // This may be a new partition, which no earlier merge has healed.
+                    self.last_merge.take_if(|_| !reason.is_on_purpose());
                 }
                 self.search_after_loss(cx, node, reason);
             }

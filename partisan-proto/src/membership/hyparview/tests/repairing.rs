@@ -275,6 +275,30 @@ fn a_disconnected_clique_merges_with_the_rest_of_the_overlay() {
 }
 
 #[test]
+fn each_failed_neighbor_allows_one_more_merge() {
+    let mut machine = with_neighbors(config(), 3);
+    let can_merge = |machine: &mut Machine<HyParView>| {
+        let mut can_merge = false;
+        machine.run(|manager, cx| can_merge = manager.can_merge(cx.now));
+        can_merge
+    };
+    for (stranger, neighbor) in [(10, 1), (11, 2)] {
+        let known = intro(stranger, INCARNATION).into();
+        machine.run(|manager, cx| manager.connect_for(cx, known, Purpose::Merge));
+        connect(&mut machine, stranger);
+        receive(&mut machine, stranger, accept(0));
+        assert!(is_neighbor(&machine, stranger) && !can_merge(&mut machine));
+
+        receive(&mut machine, stranger, disconnect(DisconnectReason::Withdrawn, intros([])));
+        machine.down(instance(&spec(stranger), INCARNATION));
+        assert!(!can_merge(&mut machine), "that neighbor has not failed");
+
+        machine.down(instance(&spec(neighbor), INCARNATION));
+        assert!(can_merge(&mut machine));
+    }
+}
+
+#[test]
 fn a_stopping_node_sends_no_requests() {
     let mut machine = with_neighbors(config(), 2);
     add_to_passive(&mut machine, 10..20);
