@@ -37,6 +37,7 @@ pub use crate::membership::start::NodeOptions;
 use crate::membership::{JoinInfo, Manager, Views};
 use crate::messaging::broadcast::{BroadcastTree, Broadcasts};
 use crate::processes::ProcessCounts;
+use crate::processes::host::Stop;
 use crate::types::Random;
 use crate::types::log::{NodeNames, is_enabled};
 use crate::types::rtt::RttEstimator;
@@ -420,16 +421,16 @@ impl Node {
         ProcessId { node, birth, serial: Serial::NODE }
     }
 
-    /// Records that the driver has begun the [`Stop`](crate::driver::host::Stop) of all processes.
-    /// A linked process that it stops then no longer ends its supervised parent out of order.
-    pub fn on_processes_stopping(&mut self) {
+    /// Records that the driver has begun the [`Stop`] of all processes, so that supervised parents can outlive
+    /// their linked processes. Only the first call counts.
+    pub fn on_processes_stopping(&mut self, stop: &Stop) {
         if let Some(optional) = self.optional.get_mut() {
-            optional.processes.parents.on_stopping();
+            optional.processes.on_stopping(stop);
         }
     }
 
     /// The supervised processes that outlive a linked one only because of [`Node::on_processes_stopping`].
-    /// Pass them to [`Stop::observe_with`](crate::driver::host::Stop::observe_with).
+    /// Pass them to [`Stop::observe_with`].
     pub fn spared_parents(&self) -> impl Iterator<Item = Serial> {
         self.optional.get().into_iter().flat_map(|it| it.processes.parents.spared())
     }

@@ -283,8 +283,8 @@ impl ProcessHost {
         let has_drained = matches!(event, Event::Drained { .. });
         let name = self.mailboxes.directory.changed_by(&event);
         self.pass_trace(node, &event);
-        if self.stop.is_some() {
-            node.on_processes_stopping();
+        if let Some(stop) = &self.stop {
+            node.on_processes_stopping(stop);
         }
         match event {
             Event::Command { ticket: HOST_TICKET, command: Command::Send(send) } => {

@@ -1,12 +1,9 @@
 //! The supervised parents that outlive their linked processes during the shutdown of a node.
 //!
 //! Such a *spared* parent may wait for the process that is gone, while it holds a lock that others need in order
-//! to stop. The node cannot see that. So when a timeout that has overlapped with such a parent first expires, all
-//! timeouts *pause* for as long as the parent has run. They pause together, because children may wait for each other.
+//! to stop. The node cannot see that. So the time in which one runs does not count toward a child's timeout.
 //!
 //! A slow handler may need all the time that a shutdown has to spare, so it ends the spared parents.
-
-use core::ops::Range;
 
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, Serial};
@@ -25,10 +22,8 @@ pub(super) struct SparedParents {
     handlers: OrderedSet<(Serial, u64)>,
     /// For how long any of them has run before `end_at`.
     delay: Duration,
-    /// For each child that is stopping, when its supervisor asked it to, and the delay until then.
-    timeouts: OrderedMap<Serial, (Instant, Duration)>,
-    /// Empty until the one pause begins.
-    pause: Range<Instant>,
+    /// For each child that is stopping, that delay when its supervisor asked it to.
+    delay_before: OrderedMap<Serial, Duration>,
     /// The children whose shutdown timeouts were extended, by their new deadlines.
     extended: OrderedSet<(Instant, Serial)>,
 }
@@ -41,8 +36,7 @@ impl SparedParents {
             check_at: Instant::ZERO,
             handlers: OrderedSet::new(),
             delay: Duration::ZERO,
-            timeouts: OrderedMap::new(),
-            pause: Range::default(),
+            delay_before: OrderedMap::new(),
             extended: OrderedSet::new(),
         }
     }
@@ -55,17 +49,14 @@ impl SparedParents {
         added
     }
 
+    pub(super) fn is_check_due(&self, now: Instant) -> bool {
+        self.running.is_some() && now >= self.check_at
+    }
+
     /// Ends the spared parents if one of the `running` handlers is slow.
-    pub(super) fn check_handlers(
-        &mut self,
-        now: Instant,
-        running: impl FnOnce() -> OrderedSet<(Serial, u64)>,
-    ) {
-        if self.running.is_none() || now < self.check_at {
-            return;
-        }
+    pub(super) fn check_handlers(&mut self, now: Instant, running: OrderedSet<(Serial, u64)>) {
         self.check_at = now + CHECK_INTERVAL;
-        let before = core::mem::replace(&mut self.handlers, running());
+        let before = core::mem::replace(&mut self.handlers, running);
         if before.iter().any(|handler| self.handlers.contains(handler)) {
             self.end_at = self.end_at.min(now);
         }
@@ -73,29 +64,21 @@ impl SparedParents {
 
     /// Records that a child's shutdown timeout begins.
     pub(super) fn begin_timeout(&mut self, now: Instant, child: Serial) {
-        self.timeouts.insert(child, (now, self.delay_at(now)));
-    }
-
-    /// Pauses all timeouts during `span`, unless they have had their pause.
-    pub(super) fn pause(&mut self, span: Range<Instant>) {
-        if self.pause.is_empty() {
-            self.pause = span;
-        }
+        self.delay_before.insert(child, self.delay_at(now));
     }
 
     /// Extends a timeout that has just expired, and ends the spared parents instead. Returns `false` if it has
-    /// overlapped with neither one of those nor the pause.
+    /// overlapped with none of those.
     pub(super) fn extend_timeout(&mut self, now: Instant, child: Serial) -> bool {
-        let Some((began_at, before)) = self.timeouts.remove(&child) else { return false };
         let delay = self.delay_at(now);
-        if before < delay {
-            // The child may be waiting for one that began earlier, so the delay before its turn counts too.
-            self.pause(now..now + delay);
-            self.end_at = self.end_at.min(now);
-        }
+        let before = self.delay_before.remove(&child).filter(|before| *before < delay);
+        let Some(before) = before else { return false };
+        self.end_at = self.end_at.min(now);
+        self.extended.insert((now + (delay - before), child))
+    }
 
-        let extension = self.pause.end.since(self.pause.start.max(began_at)).max(delay - before);
-        !extension.is_zero() && self.extended.insert((now + extension, child))
+    pub(super) fn has_timeout(&self, child: Serial) -> bool {
+        self.delay_before.contains_key(&child)
     }
 
     pub(super) fn is_running(&self, process: Serial) -> bool {

@@ -2,13 +2,14 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::iter::successors;
 
 use super::Directory;
 use super::spared::SparedParents;
 use super::supervised::{SupervisedStops, Turn};
 use crate::interface::ProcessAct;
 use crate::processes::report::Report;
-use crate::types::ordered::OrderedSet;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, ExitReason, Instant, ProcessId, Serial, Target};
 
 /// The default grace period in which processes must exit when their node shuts down.
@@ -49,21 +50,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// has no children has yet to stop, or an unsupervised one still works, because
 /// those may need all the remaining time.
 ///
-/// A supervised process outlives the linked processes that it has spawned. Such a *spared* parent may
+/// A supervised process outlives the linked processes that it has spawned, unless several supervision
+/// trees have children that trap exits. Put such trees under one supervisor. A *spared* parent may
 /// block others, so it ends before its turn, with `Shutdown`, when:
 ///
 /// - half of the grace period, or 2.5 s at most, has passed since the Handlers phase began,
 /// - a child's timeout expires, or
-/// - a process that does not trap exits stays in one handler for 0.25 to 0.5 s. A spared one counts only
-///   in its own turn.
+/// - a process stays in one handler for 0.25 to 0.5 s. A spared one counts only in its own turn, and one
+///   that traps exits only until it is asked to exit.
 ///
-/// Its time extends the processes' phase, the wait for functions and casts, and the deadline of the
-/// handlers whose turns it may have delayed. The timeouts of all children pause once for that long, when
-/// such a handler passes its usual deadline, or a timeout expires that has overlapped with the parent.
-///
-/// That time extends neither a timeout within a `terminate`, nor the limit of the whole shutdown. So a
-/// parent that blocks without its linked process should trap exits. Separate trees stop in no defined
-/// order, so a child may time out while it waits for a lock that another tree holds.
+/// Its time extends the processes' phase, the wait for functions and casts, the running timeouts of
+/// children, and the deadline of the handlers whose turns it may have delayed. It extends neither the
+/// deadline of a handler that is already awaited, nor a timeout within a `terminate`, nor the limit of
+/// the whole shutdown. So a parent that blocks without its linked process should trap exits.
 ///
 /// Most drivers leave all this to [`ProcessHost::stop`](crate::process_host::ProcessHost::stop). One
 /// with its own host first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
@@ -80,9 +79,7 @@ pub struct Stop {
     /// The deadline that all handlers share.
     handlers_end_at: Instant,
     /// When supervisors stop waiting for handlers. It is earlier by the reserve of the library
-    /// servers, so that siblings can still have a whole grace period.
-    supervised_due_at: Instant,
-    /// That time, as spared parents have postponed it.
+    /// servers, so that siblings can still have a whole grace period. Spared parents postpone it.
     supervised_end_at: Instant,
     until: Instant,
     phase: Phase,
@@ -145,13 +142,11 @@ pub enum StopStep {
 impl Stop {
     /// Begins a shutdown in which processes have `grace` to exit.
     pub(super) fn new(now: Instant, grace: Duration) -> Self {
-        let supervised_due_at = now + (grace - services_reserve(grace));
         let until = now + max_in_flight_wait(grace);
         Self {
             grace,
             handlers_end_at: now + grace,
-            supervised_due_at,
-            supervised_end_at: supervised_due_at,
+            supervised_end_at: now + (grace - services_reserve(grace)),
             until,
             phase: Phase::Handlers,
             running: OrderedSet::new(),
@@ -232,7 +227,6 @@ impl Stop {
         }
         match reason {
             ExitReason::Kill => {
-                self.pause_for_late_handler(now);
                 self.spared.extend_timeout(now, child) || self.supervised.extend_timeout(now, child)
             }
             ExitReason::Shutdown if is_supervisor => {
@@ -262,6 +256,22 @@ impl Stop {
     #[doc(hidden)]
     pub fn take_reports(&mut self) -> Vec<(Serial, Report)> {
         core::mem::take(&mut self.reports)
+    }
+
+    /// Whether at most one supervision tree has children that trap exits. Trees stop at the same time, so a
+    /// delay in one could put its `terminate` behind a stuck one of another, in the queue of a lock.
+    pub(crate) fn can_spare_parents(&self, traps_exits: impl Fn(Serial) -> bool) -> bool {
+        let supervisors = OrderedMap::from_iter(
+            self.children.iter().map(|&(supervisor, child)| (child, supervisor)),
+        );
+        let top_of = |child| {
+            successors(Some(child), |it| supervisors.get(*it)).take(supervisors.len() + 1).last()
+        };
+        let saving = supervisors
+            .keys()
+            .filter(|it| traps_exits(**it) && self.children_of(**it).next().is_none());
+        let mut tops = saving.map(top_of);
+        tops.next().is_none_or(|first| tops.all(|top| top == first))
     }
 
     fn children_of(&self, supervisor: Serial) -> impl Iterator<Item = Serial> {
@@ -326,16 +336,13 @@ impl Stop {
         if self.phase == Phase::Processes {
             let parent = spared.find(|parent| self.running.contains(parent));
             let delay = self.spared.observe(now, parent);
-            self.spared.check_handlers(now, || {
-                // A parent may serve a sibling that saves, until its own turn.
-                let serving = spared.chain(parent).filter(|it| !self.supervised.is_finishing(*it));
-                let serving = OrderedSet::from_iter(serving);
-                let awaited =
-                    self.running.iter().filter(|it| !traps_exits(**it) && !serving.contains(it));
-                awaited.filter_map(|&process| Some((process, handler_of(process)?))).collect()
-            });
+            if self.spared.is_check_due(now) {
+                let watched = self.watched_processes(traps_exits, spared.chain(parent));
+                let handlers =
+                    watched.filter_map(|process| Some((process, handler_of(process)?))).collect();
+                self.spared.check_handlers(now, handlers);
+            }
 
-            self.pause_for_late_handler(now);
             let wait = self.supervised.take_wait(now);
             self.extend_processes(delay + wait);
             // A handler that is already awaited keeps its deadline, because its siblings need the rest.
@@ -343,16 +350,26 @@ impl Stop {
         }
     }
 
-    /// Pauses the timeouts if a handler uses the time by which spared parents have postponed its deadline.
-    fn pause_for_late_handler(&mut self, now: Instant) {
-        if self.supervised.is_waiting() && now >= self.supervised_due_at {
-            self.spared.pause(self.supervised_due_at..self.supervised_end_at);
-        }
+    /// The processes whose slow handlers end the `spared` parents.
+    fn watched_processes(
+        &self,
+        traps_exits: impl Fn(Serial) -> bool,
+        spared: impl Iterator<Item = Serial>,
+    ) -> impl Iterator<Item = Serial> {
+        // A parent may serve a sibling that saves, until its own turn.
+        let serving = OrderedSet::from_iter(spared.filter(|it| !self.supervised.is_finishing(*it)));
+        // A process that traps exits may be in its `terminate`, unless its turn is still to come.
+        let pairs =
+            self.children.iter().filter(|(supervisor, _)| self.running.contains(supervisor));
+        let before_turn = pairs.map(|(_, child)| *child).filter(|it| !self.spared.has_timeout(*it));
+
+        let not_trapping = self.running.iter().copied().filter(move |it| !traps_exits(*it));
+        not_trapping.chain(before_turn).filter(move |it| !serving.contains(it))
     }
 
     /// Lengthens the processes' phase, within the limit of the whole shutdown.
     fn extend_processes(&mut self, by: Duration) {
-        let limit = self.supervised_due_at + self.grace;
+        let limit = self.handlers_end_at + (self.grace - services_reserve(self.grace));
         self.until = (self.until + by).min(limit).max(self.until);
     }
 

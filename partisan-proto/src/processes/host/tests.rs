@@ -397,6 +397,19 @@ fn observe_spared_parent(stop: &mut Stop, now: Instant) {
 }
 
 #[test]
+fn parents_are_spared_unless_two_trees_have_children_that_trap_exits() {
+    let mut stop = stop_of_a_tree(SECOND * 5);
+    stop.add(Serial(5), Role::Unsupervised);
+    for (supervisor, child) in [(3, 4), (5, 6), (6, 7)] {
+        stop.add(Serial(child), Role::ChildOf(Serial(supervisor)));
+    }
+    for (saving, can_spare) in [(&[][..], true), (&[2, 4], true), (&[7], true), (&[4, 7], false)] {
+        let traps_exits = |Serial(it)| [1, 3, 5, 6, 9].contains(&it) || saving.contains(&it);
+        assert_eq!(stop.can_spare_parents(traps_exits), can_spare, "{saving:?}");
+    }
+}
+
+#[test]
 fn a_spared_parent_ends_at_a_timeout_which_it_extends() {
     let mut stop = stop_of_a_tree(SECOND * 5);
     observe_spared_parent(&mut stop, NOW);
@@ -431,22 +444,22 @@ fn only_a_slow_handler_that_serves_no_save_ends_a_spared_parent() {
         (1, [1, 1], 3, false),
         (2, [1, 1], 3, false),
         (2, [1, 1], 2, true),
+        (4, [1, 1], 3, true),
+        (4, [1, 1], 4, false),
     ] {
+        let traps_exits = |it| it == SUPERVISOR || it == Serial(4);
         let mut stop = stop_of_a_tree(SECOND * 5);
-        assert!(stop.intercept(NOW, process(1, 1), &exit(turn, ExitReason::Shutdown), |_| true));
-        assert_eq!(stop.poll(NOW, false), Some(StopStep::Ask(Serial(turn))));
+        stop.add(Serial(4), Role::ChildOf(SUPERVISOR));
+        stop.intercept(NOW, process(1, 1), &exit(turn, ExitReason::Shutdown), |it| {
+            !traps_exits(it)
+        });
+        assert_eq!(stop.poll(NOW, false), (turn != 4).then_some(StopStep::Ask(Serial(turn))));
 
         let mut now = NOW;
         let steps = handlers.map(|handler| {
             let handler_of = |process| (process == Serial(busy)).then_some(handler);
             stop.observe(now, false, |_| None);
-            stop.observe_with(
-                now,
-                false,
-                handler_of,
-                |it| it == SUPERVISOR,
-                [Serial(2)].into_iter(),
-            );
+            stop.observe_with(now, false, handler_of, traps_exits, [Serial(2)].into_iter());
             let step = stop.poll(now, false);
             now = stop.wake_at();
             step
@@ -456,30 +469,12 @@ fn only_a_slow_handler_that_serves_no_save_ends_a_spared_parent() {
 }
 
 #[test]
-fn all_timeouts_pause_together_and_only_once() {
-    // Child 3 outlasts its own timeout or the handlers' deadline by a second. Child 4 has a timeout of one second.
-    for (is_finishing, begins, killed_at) in
-        [(false, 1_500, 3_000), (false, 2_000, 3_000), (true, 4_000, 6_000)]
-    {
-        let mut stop = stop_of_a_tree(SECOND * 5);
-        stop.add(Serial(4), Role::ChildOf(SUPERVISOR));
-        let signal = |stop: &mut Stop, at, child, reason| {
-            stop.intercept(at, process(1, 1), &exit(child, reason), |_| is_finishing && child == 3)
-        };
-        observe_spared_parent(&mut stop, NOW);
-        signal(&mut stop, NOW + SECOND * is_finishing.into(), 3, ExitReason::Shutdown);
-        assert!(is_finishing || signal(&mut stop, NOW + SECOND, 3, ExitReason::Kill));
-        assert_eq!(next_kill_with_spared_parent(&mut stop, NOW + SECOND).0, 2);
+fn a_timeout_that_begins_after_the_end_of_a_spared_parent_is_not_extended() {
+    let mut stop = stop_of_a_tree(SECOND * 5);
+    assert_eq!(next_kill_with_spared_parent(&mut stop, NOW).0, 2);
 
-        let turn = NOW + Duration::from_millis(begins);
-        signal(&mut stop, turn, 4, ExitReason::Shutdown);
-        let is_extended = signal(&mut stop, turn + SECOND, 4, ExitReason::Kill);
-        assert_eq!(is_extended, begins + 1_000 < killed_at);
-        if is_extended {
-            stop.on_ended(Serial(3));
-            let kill = next_kill_with_spared_parent(&mut stop, turn + SECOND);
-            assert_eq!(kill, (4, ExitReason::Killed, killed_at.into()));
-        }
+    for (at, reason) in [(3, ExitReason::Shutdown), (4, ExitReason::Kill)] {
+        assert!(!stop.intercept(NOW + SECOND * at, process(1, 1), &exit(3, reason), |_| false));
     }
 }
 

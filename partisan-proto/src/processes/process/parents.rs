@@ -3,12 +3,13 @@
 //! - On threads, a parent can be killed while it asks for the spawn. The spawn then fails, because
 //!   the link would have ended the new process.
 //! - A shutdown stops a linked process at once, but a supervised parent only in its turn. So that
-//!   exit does not end the parent.
+//!   exit does not end the parent, within the limits that [`Stop`] describes.
 
 use alloc::collections::VecDeque;
 
 use super::Processes;
 use crate::interface::Context;
+use crate::processes::host::Stop;
 use crate::types::ordered::OrderedSet;
 use crate::types::{ExitReason, Serial};
 
@@ -19,16 +20,13 @@ const MAX_FAILED: usize = 1 << 16;
 pub(crate) struct Parents {
     /// The last processes that have exited abnormally.
     failed: VecDeque<Serial>,
-    is_stopping: bool,
+    /// Whether the shutdown spares parents. `None` before it begins.
+    can_spare: Option<bool>,
     /// The parents that have outlived a linked process because of the shutdown.
     spared: OrderedSet<Serial>,
 }
 
 impl Parents {
-    pub(crate) const fn on_stopping(&mut self) {
-        self.is_stopping = true;
-    }
-
     pub(crate) fn spared(&self) -> impl Iterator<Item = Serial> {
         self.spared.iter().copied()
     }
@@ -46,6 +44,11 @@ impl Parents {
 }
 
 impl Processes {
+    pub(crate) fn on_stopping(&mut self, stop: &Stop) {
+        let traps_exits = |process| self.table.get(&process).is_some_and(|it| it.trap_exit);
+        self.parents.can_spare.get_or_insert_with(|| stop.can_spare_parents(traps_exits));
+    }
+
     pub(super) fn has_failed(&self, parent: Serial) -> bool {
         !self.table.contains_key(&parent) && self.parents.failed.contains(&parent)
     }
@@ -55,7 +58,7 @@ impl Processes {
     pub(super) fn spare_parent(&mut self, cx: &mut Context<'_>, process: Serial) {
         let parent_of = |process| self.table.get(&process)?.parent;
         let traps_exits = |process| self.table.get(&process).is_some_and(|it| it.trap_exit);
-        if self.parents.is_stopping
+        if self.parents.can_spare == Some(true)
             && let Some(parent) = parent_of(process)
             && !traps_exits(parent)
             && parent_of(parent).is_some_and(traps_exits)

@@ -67,8 +67,9 @@ impl EventLoop {
             let now = self.driver.clock();
             let grace = self.driver.limits.process_grace;
             self.driver.host_status.on_stop();
-            self.core.on_processes_stopping();
-            *stop = Some(Stop::of_all(now, grace, &self.driver.mailboxes.directory.read()));
+            let stop =
+                stop.insert(Stop::of_all(now, grace, &self.driver.mailboxes.directory.read()));
+            self.core.on_processes_stopping(stop);
         }
 
         let Some(stopping) = &mut self.processes.stopping else { return };

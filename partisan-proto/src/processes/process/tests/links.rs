@@ -1,6 +1,8 @@
 //! Links and exit signals follow Erlang's rules.
 
 use super::*;
+use crate::processes::host::{Directory, PROCESS_GRACE, Stop};
+use crate::types::{Incarnation, Instant};
 
 fn link(net: &mut Net, index: usize, other: ProcessId) {
     act(net, index, 1, ProcessAct::Link(other));
@@ -276,7 +278,9 @@ fn only_a_shutdown_spares_the_supervised_parent_of_a_linked_process() {
             spawn(&mut net, 0, serial, SpawnOptions { link, trap_exit, ..SpawnOptions::default() });
         }
         if is_stopping {
-            net.nodes[0].as_mut().unwrap().on_processes_stopping();
+            let stop =
+                Stop::of_all(Instant::ZERO, PROCESS_GRACE, &Directory::<()>::new(Incarnation(1)));
+            net.nodes[0].as_mut().unwrap().on_processes_stopping(&stop);
         }
 
         end(&mut net, 0, 5, reason);
