@@ -11,8 +11,8 @@
 //!
 //! The list differs from the group in two cases. A node without any peer cannot tell who is alive, so it soon
 //! lists only itself. And a node that is new or was isolated leaves out the nodes whose departure its peers
-//! know: it may still have their records, or get them from a broadcast cache. It does not pass those
-//! records on either.
+//! know: it may still have their records, or get them from a broadcast cache. It does not offer those
+//! records to a peer that lacks them.
 
 mod entry;
 mod list;
@@ -31,7 +31,7 @@ use self::list::{Departure, List, Listed};
 use super::catch_up::catch_up_timeout;
 use super::exchange::{BATCH_DELAY, Task};
 use super::records::{Change, DEPARTED_TTL, MAX_RECORDS, Records, is_no_fresher};
-use super::suspicion::{Cause, suspicion_timeout};
+use super::suspicion::suspicion_timeout;
 use super::values::Values;
 use super::{GroupServer, MAX_WAITING, Place, RecordState};
 use crate::interface::Server;
@@ -295,8 +295,9 @@ impl GroupServer {
     }
 
     /// Takes the departures that a peer knows. A higher heartbeat from before this node's isolation proves
-    /// nothing, since it may have been the last. Such a node has to send a new one.
-    pub(super) fn on_departed(&mut self, cx: &mut ActorContext<'_>, mut states: Vec<RecordState>) {
+    /// nothing, since it may have been the last. So that node counts as departed until its next heartbeat, and a
+    /// roll call checks it.
+    pub(super) fn on_departed(&mut self, cx: &ActorContext<'_>, mut states: Vec<RecordState>) {
         for departed in &mut states {
             if self.awaits_departed()
                 && let Some(own) = self.records.state(departed.node)
@@ -306,7 +307,7 @@ impl GroupServer {
                 && !self.connected.contains_key(&own.node)
             {
                 departed.beat = own.beat;
-                self.suspect_indirectly(cx, own.node, Cause::NoWitness, Duration::ZERO);
+                self.roll_call.on_revival();
             }
         }
         if let Some(roster) = &mut self.roster {

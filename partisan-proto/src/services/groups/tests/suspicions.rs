@@ -18,15 +18,20 @@ fn start() -> (Server, RecordState) {
     connect(&mut server, PEER);
     server.advance(Duration::from_secs(20));
 
-    let mut suspect = records(SUSPECT);
-    let process = process(SUSPECT, 1);
-    suspect.change(at(0), &Change { place: gossip_name(process.node), process, joined: true });
-    suspect.change(at(0), &change("room", process, true));
-    let mut part = suspect.since(process.node, 0).unwrap();
+    let mut part = first_record(SUSPECT);
     part.state.beat = 20;
     let state = part.state;
     gossip(&mut server, part);
     (server, state)
+}
+
+/// The record of a server with one process in a group.
+fn first_record(node: u64) -> RecordPart {
+    let mut own = records(node);
+    let process = process(node, 1);
+    own.change(at(0), &Change { place: gossip_name(process.node), process, joined: true });
+    own.change(at(0), &change("room", process, true));
+    own.since(process.node, 0).unwrap()
 }
 
 fn gossip(server: &mut Server, part: RecordPart) {
@@ -86,6 +91,13 @@ fn the_witness_with_the_highest_heartbeat_corrects_a_verdict_first() {
     assert_eq!(times, [50, 100]);
 }
 
+fn sent(server: &mut Server) -> impl Iterator<Item = bytes::Bytes> {
+    server.take_effects().into_iter().filter_map(|effect| match effect {
+        Effect::Send(send) => Some(send.payload),
+        _ => None,
+    })
+}
+
 /// Whether the server sends the suspect's record to a peer that lacks it.
 fn passes_on_suspect(server: &mut Server) -> bool {
     let from = NodeId::from_u64(PEER);
@@ -93,10 +105,8 @@ fn passes_on_suspect(server: &mut Server) -> bool {
     server.message(GroupNews::Compare { from, known: vec![], all: true, mutual: false }.write());
     server.run();
 
-    let parts = server.take_effects().into_iter().find_map(|effect| {
-        let Effect::Send(send) = effect else { return None };
-        let GroupNews::Answer { parts, .. } = postcard::from_bytes(as_cast(&send.payload)?).ok()?
-        else {
+    let parts = sent(server).find_map(|payload| {
+        let GroupNews::Answer { parts, .. } = postcard::from_bytes(as_cast(&payload)?).ok()? else {
             return None;
         };
         Some(parts)
@@ -114,6 +124,7 @@ fn a_heartbeat_from_before_an_isolation_revives_nobody() {
             reason: CloseReason::PingTimeout,
         });
         connect(&mut server, PEER);
+        server.message(GroupNews::Record(first_record(PEER)).write());
         let [older, newer] =
             [state.beat - 1, state.beat + 1].map(|beat| RecordState { beat, ..state });
         server.message(MemberMessage::Departed(vec![older]).write());
@@ -122,11 +133,10 @@ fn a_heartbeat_from_before_an_isolation_revives_nobody() {
         }
         assert_eq!(passes_on_suspect(&mut server), is_alive);
 
-        server.advance(Duration::from_secs(7));
-        let members = Vec::from_iter(is_alive.then(|| process(SUSPECT, 1)));
-        assert_eq!(
-            ask(&mut server, &GroupCall::Processes(name("room"))),
-            GroupReply::Processes(members)
+        server.advance(Duration::from_secs(20));
+        assert!(
+            sent(&mut server)
+                .any(|it| matches!(MemberMessage::read(&it), Some(MemberMessage::Present { .. })))
         );
     }
 }
