@@ -275,27 +275,26 @@ fn a_disconnected_clique_merges_with_the_rest_of_the_overlay() {
 }
 
 #[test]
-fn each_failed_neighbor_allows_one_more_merge() {
-    let mut machine = with_neighbors(config(), 3);
+fn only_a_failed_neighbor_ends_the_wait_after_a_merge() {
+    let mut machine = with_neighbors(config(), 5);
     let can_merge = |machine: &mut Machine<HyParView>| {
         let mut can_merge = false;
         machine.run(|manager, cx| can_merge = manager.can_merge(cx.now));
         can_merge
     };
-    for (stranger, neighbor) in [(10, 1), (11, 2)] {
-        let known = intro(stranger, INCARNATION).into();
-        machine.run(|manager, cx| manager.connect_for(cx, known, Purpose::Merge));
-        connect(&mut machine, stranger);
-        receive(&mut machine, stranger, accept(0));
-        assert!(is_neighbor(&machine, stranger) && !can_merge(&mut machine));
+    let stranger = 10;
+    let known = intro(stranger, INCARNATION).into();
+    machine.run(|manager, cx| manager.connect_for(cx, known, Purpose::Merge));
+    connect(&mut machine, stranger);
+    receive(&mut machine, stranger, accept(0));
+    assert!(is_neighbor(&machine, stranger) && !can_merge(&mut machine));
 
-        receive(&mut machine, stranger, disconnect(DisconnectReason::Withdrawn, intros([])));
-        machine.down(instance(&spec(stranger), INCARNATION));
-        assert!(!can_merge(&mut machine), "that neighbor has not failed");
+    let evicted = (1..=5).find(|it| !is_neighbor(&machine, *it)).unwrap();
+    machine.down(instance(&spec(evicted), INCARNATION));
+    assert!(!can_merge(&mut machine), "that neighbor has not failed");
 
-        machine.down(instance(&spec(neighbor), INCARNATION));
-        assert!(can_merge(&mut machine));
-    }
+    machine.down(instance(&spec(stranger), INCARNATION));
+    assert!(can_merge(&mut machine));
 }
 
 #[test]
