@@ -86,7 +86,12 @@ impl ProcessHost {
 
     fn stop_processes(&mut self, now: Instant, grace: Duration) {
         self.status.on_stop();
-        self.stop = Some(Stop::of_all(now, grace, &self.mailboxes.directory));
+        let is_supervisor = |process| {
+            self.processes.get(&process).is_some_and(|it| it.runner.supervisor().is_some())
+        };
+        self.stop = Some(
+            Stop::of_all(now, grace, &self.mailboxes.directory).with_supervisors(is_supervisor),
+        );
     }
 
     pub(super) fn spawn_for(

@@ -47,22 +47,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///
 /// The wait also postpones the deadline for the handlers of children that trap exits, because they
 /// may have been blocked by the stuck one. It does not if another process that traps exits and
-/// has no children has yet to stop, or an unsupervised one still works, because
+/// is no supervisor has yet to stop, or an unsupervised one still works, because
 /// those may need all the remaining time.
 ///
 /// A supervised process outlives the linked processes that it has spawned, unless several supervision
-/// trees have children that trap exits. Put such trees under one supervisor. A *spared* parent may
+/// trees have children that trap exits. One supervisor above those trees avoids that, if their
+/// `terminate` calls fit into the grace period one after another. A *spared* parent may
 /// block others, so it ends before its turn, with `Shutdown`, when:
 ///
 /// - half of the grace period, or 2.5 s at most, has passed since the Handlers phase began,
 /// - a child's timeout expires, or
-/// - a process stays in one handler for 0.25 to 0.5 s. A spared one counts only in its own turn, and one
-///   that traps exits only until it is asked to exit.
+/// - a process stays in one handler for 0.25 to 0.5 s, even to serve a `terminate`. A spared one counts
+///   only in its own turn, and one that traps exits only until it is asked to exit.
 ///
 /// Its time extends the processes' phase, the wait for functions and casts, the running timeouts of
 /// children, and the deadline of the handlers whose turns it may have delayed. It extends neither the
 /// deadline of a handler that is already awaited, nor a timeout within a `terminate`, nor the limit of
 /// the whole shutdown. So a parent that blocks without its linked process should trap exits.
+/// Processes that stop concurrently get a shared lock in no defined order.
 ///
 /// Most drivers leave all this to [`ProcessHost::stop`](crate::process_host::ProcessHost::stop). One
 /// with its own host first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
@@ -87,6 +89,8 @@ pub struct Stop {
     running: OrderedSet<Serial>,
     /// Pairs of supervisor and child. The node leaves it to the supervisor to stop the child.
     children: OrderedSet<(Serial, Serial)>,
+    /// The supervisors, which need no time to save.
+    supervisors: OrderedSet<Serial>,
     supervised: SupervisedStops,
     /// Warnings, for [`Stop::take_reports`].
     reports: Vec<(Serial, Report)>,
@@ -151,6 +155,7 @@ impl Stop {
             phase: Phase::Handlers,
             running: OrderedSet::new(),
             children: OrderedSet::new(),
+            supervisors: OrderedSet::new(),
             supervised: SupervisedStops::default(),
             reports: Vec::new(),
             services: OrderedSet::new(),
@@ -173,6 +178,13 @@ impl Stop {
         stop
     }
 
+    /// Recognizes the supervisors without children, which would otherwise count as processes that save.
+    #[must_use]
+    pub fn with_supervisors(mut self, is_supervisor: impl Fn(Serial) -> bool) -> Self {
+        self.supervisors.extend(self.running.iter().copied().filter(|it| is_supervisor(*it)));
+        self
+    }
+
     /// Adds a process that runs.
     pub(super) fn add(&mut self, process: Serial, role: Role) {
         match role {
@@ -180,7 +192,10 @@ impl Stop {
                 self.services.insert(process);
                 return;
             }
-            Role::ChildOf(supervisor) => _ = self.children.insert((supervisor, process)),
+            Role::ChildOf(supervisor) => {
+                self.supervisors.insert(supervisor);
+                self.children.insert((supervisor, process));
+            }
             Role::Unsupervised | Role::Service => self.pending_exit_requests.push_back(process),
         }
         self.running.insert(process);
@@ -261,15 +276,16 @@ impl Stop {
     /// Whether at most one supervision tree has children that trap exits. Trees stop at the same time, so a
     /// delay in one could put its `terminate` behind a stuck one of another, in the queue of a lock.
     pub(crate) fn can_spare_parents(&self, traps_exits: impl Fn(Serial) -> bool) -> bool {
-        let supervisors = OrderedMap::from_iter(
+        let supervisor_of = OrderedMap::from_iter(
             self.children.iter().map(|&(supervisor, child)| (child, supervisor)),
         );
         let top_of = |child| {
-            successors(Some(child), |it| supervisors.get(*it)).take(supervisors.len() + 1).last()
+            successors(Some(child), |it| supervisor_of.get(*it))
+                .take(supervisor_of.len() + 1)
+                .last()
         };
-        let saving = supervisors
-            .keys()
-            .filter(|it| traps_exits(**it) && self.children_of(**it).next().is_none());
+        let saving =
+            supervisor_of.keys().filter(|it| traps_exits(**it) && !self.supervisors.contains(it));
         let mut tops = saving.map(top_of);
         tops.next().is_none_or(|first| tops.all(|top| top == first))
     }
@@ -382,7 +398,7 @@ impl Stop {
             self.handlers.iter().flatten().map(|(process, _)| *process).collect();
         let needs_time = |process: &Serial| {
             !overdue.contains(process)
-                && self.children_of(*process).next().is_none()
+                && !self.supervisors.contains(process)
                 && (traps_exits(*process) || !supervised.contains(process))
         };
         if self.running.iter().any(needs_time) {

@@ -172,6 +172,9 @@ pub(crate) fn actor_task(
 
     let about = (process.id(), process.operations().clone());
     let mut runner = Runner::new(actor, process.id(), name);
+    if runner.supervisor().is_some() {
+        process.state().set_supervisor();
+    }
     runner.set_time_of_day(driver.machine.time_of_day());
     runner.set_rtt_estimator(driver.rtt.clone());
     runner.set_names(driver.node_names.clone());

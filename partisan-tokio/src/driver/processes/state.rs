@@ -26,6 +26,7 @@ pub(crate) struct ProcessState {
     /// Mirrors whether `expected` is an error, so that each call can check it without the lock.
     is_gone: AtomicBool,
     is_actor: AtomicBool,
+    is_supervisor: AtomicBool,
     /// Set when a node shutdown asks this actor, which does not trap exits, to exit.
     must_end: AtomicBool,
     /// The number of the actor's running handler plus one, or zero if none runs.
@@ -72,6 +73,7 @@ impl ProcessState {
             numbers: AtomicU64::new(0),
             is_gone: AtomicBool::new(false),
             is_actor: AtomicBool::new(false),
+            is_supervisor: AtomicBool::new(false),
             must_end: AtomicBool::new(false),
             running_handler: AtomicU64::new(0),
             expected: Mutex::new(Ok(HashMap::default())),
@@ -84,6 +86,14 @@ impl ProcessState {
 
     pub(crate) fn is_actor(&self) -> bool {
         self.is_actor.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_supervisor(&self) {
+        self.is_supervisor.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_supervisor(&self) -> bool {
+        self.is_supervisor.load(Ordering::Relaxed)
     }
 
     /// Asks an actor to exit once its output is sent. Returns `false` if this is not an actor.

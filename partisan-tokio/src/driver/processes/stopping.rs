@@ -67,9 +67,11 @@ impl EventLoop {
             let now = self.driver.clock();
             let grace = self.driver.limits.process_grace;
             self.driver.host_status.on_stop();
-            let stop =
-                stop.insert(Stop::of_all(now, grace, &self.driver.mailboxes.directory.read()));
-            self.core.on_processes_stopping(stop);
+            let entries = &self.processes.entries;
+            let is_supervisor =
+                |process| entries.get(&process).is_some_and(|it| it.state.is_supervisor());
+            let all = Stop::of_all(now, grace, &self.driver.mailboxes.directory.read());
+            self.core.on_processes_stopping(stop.insert(all.with_supervisors(is_supervisor)));
         }
 
         let Some(stopping) = &mut self.processes.stopping else { return };

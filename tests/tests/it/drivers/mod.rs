@@ -131,6 +131,10 @@ mod blocked_without_helper {
     in_virtual_time!(blocked_without_helper);
 }
 
+mod blocked_before_idle_pool {
+    in_virtual_time!(blocked_before_idle_pool);
+}
+
 mod linked_helper {
     in_virtual_time!(linked_helper);
 }

@@ -192,6 +192,14 @@ pub(super) fn blocked_sibling(_: [NodeId; 3], log: &Log) -> Case {
     )
 }
 
+/// A supervisor without children has nothing to save, so it leaves its time to the blocked handler.
+pub(super) fn blocked_before_idle_pool(_: [NodeId; 3], log: &Log) -> Case {
+    let pool =
+        ChildSpec::new("pool", || SupervisorProcess::new(Supervisor::new(Strategy::OneForOne)));
+    let supervisor = Supervisor::new(Strategy::OneForOne).child(pool.supervisor());
+    case(blocked_store(supervisor, log), true, &["ready", "failed", "saved"])
+}
+
 /// The blocked handler gets none of the time of an earlier child's `terminate`.
 pub(super) fn blocked_before_slow_save(_: [NodeId; 3], log: &Log) -> Case {
     let slow =
