@@ -390,6 +390,11 @@ impl Records {
         self.by_node.get(&node).filter(|record| !record.is_dead).map(|record| record.state)
     }
 
+    /// Like [`Records::state`], unless the heartbeat has grown at or after this time.
+    pub(super) fn state_from_before(&self, node: NodeId, at: Instant) -> Option<RecordState> {
+        self.by_node.get(&node).filter(|it| !it.is_dead && it.heartbeat_at < at).map(|it| it.state)
+    }
+
     /// Takes the heartbeat from another server's challenge, which is no sign of life. It does not extend a
     /// confirmed verdict, because others would believe that before the node can answer.
     pub(super) fn adopt_heartbeat(&mut self, challenged: &RecordState) {

@@ -74,6 +74,8 @@ pub(super) struct Suspicions {
     by_node: OrderedMap<NodeId, Suspicion>,
     /// When the last session ended, while there is none.
     isolated_at: Option<Instant>,
+    /// When the last such isolation ended.
+    reconnected_at: Instant,
     /// Whether a node that was already declared dead has lost its session since the last refutation.
     is_suspected_by_dead: bool,
     /// Until when a further silent neighbor needs no new heartbeat.
@@ -187,9 +189,14 @@ impl Suspicions {
         self.isolated_at
     }
 
+    pub(super) const fn reconnected_at(&self) -> Instant {
+        self.reconnected_at
+    }
+
     /// Marks the verdicts from the time without a peer as unconfirmed, including those that are still to come.
     pub(super) fn end_isolation(&mut self, now: Instant, records: &mut Records) {
         if let Some(at) = self.isolated_at.take() {
+            self.reconnected_at = now;
             records.mark_recent_unconfirmed(now, now.since(at) + DETECTION_TIME);
             self.by_node.values_mut().for_each(|suspicion| suspicion.is_unconfirmed = true);
         }

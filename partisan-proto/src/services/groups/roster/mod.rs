@@ -298,9 +298,9 @@ impl GroupServer {
     /// nothing, since it may have been the last. So that node counts as departed until its next heartbeat, and a
     /// roll call checks it.
     pub(super) fn on_departed(&mut self, cx: &ActorContext<'_>, mut states: Vec<RecordState>) {
+        let reconnected_at = self.suspicions.reconnected_at();
         for departed in &mut states {
-            if self.awaits_departed()
-                && let Some(own) = self.records.state(departed.node)
+            if let Some(own) = self.records.state_from_before(departed.node, reconnected_at)
                 && own.server == departed.server
                 && own.beat > departed.beat
                 && own.node != cx.me().node
@@ -375,9 +375,9 @@ impl GroupServer {
 
     /// Brings the list up to date with the hidden group, and serves its followers and waiting reads.
     pub(super) fn flush_roster(&mut self, cx: &mut ActorContext<'_>) {
-        let me = cx.me();
-        let awaits_departed = self.awaits_departed();
         let Some(roster) = &mut self.roster else { return };
+        let me = cx.me();
+        let awaits_departed = self.catch_up.as_ref().is_some_and(|it| !it.has_compared());
 
         roster.update_list(me.node, &self.records, &self.values, awaits_departed);
 
@@ -421,11 +421,6 @@ impl GroupServer {
         roster.update_list(cx.me().node, &self.records, &self.values, awaits_departed);
         let entries = roster.list.entries();
         roster.first_reads.take().into_iter().flatten().for_each(|it| it.reply(cx, &entries));
-    }
-
-    /// Whether this node is new or was isolated, and has not compared its records with a peer since.
-    fn awaits_departed(&self) -> bool {
-        self.catch_up.as_ref().is_some_and(|it| !it.has_compared())
     }
 
     fn set_standing(&mut self, standing: Standing) {

@@ -114,29 +114,46 @@ fn passes_on_suspect(server: &mut Server) -> bool {
     parts.unwrap().iter().any(|part| part.state.node.as_u64() == SUSPECT)
 }
 
+/// A server with the roster on that has just returned from an isolation, and the suspect's state.
+fn reconnect() -> (Server, RecordState) {
+    let (mut server, state) = start();
+    server.signal(Signal::Reach(ReachNews::Roster));
+    server.signal(Signal::NodeDown { instance: instance(PEER), reason: CloseReason::PingTimeout });
+    server.run();
+    server.advance(Duration::from_secs(1));
+    connect(&mut server, PEER);
+    server.message(GroupNews::Record(first_record(PEER)).write());
+    (server, state)
+}
+
+fn departure_before(state: RecordState) -> bytes::Bytes {
+    MemberMessage::Departed(vec![RecordState { beat: state.beat - 1, ..state }]).write()
+}
+
 #[test]
-fn a_heartbeat_from_before_an_isolation_revives_nobody() {
-    for is_alive in [false, true] {
-        let (mut server, state) = start();
-        server.signal(Signal::Reach(ReachNews::Roster));
-        server.signal(Signal::NodeDown {
-            instance: instance(PEER),
-            reason: CloseReason::PingTimeout,
-        });
-        connect(&mut server, PEER);
-        server.message(GroupNews::Record(first_record(PEER)).write());
-        let [older, newer] =
-            [state.beat - 1, state.beat + 1].map(|beat| RecordState { beat, ..state });
-        server.message(MemberMessage::Departed(vec![older]).write());
-        if is_alive {
-            server.message(GroupNews::Record(RecordPart::empty(newer)).write());
+fn a_heartbeat_from_before_an_isolation_is_withheld_and_prompts_a_roll_call() {
+    for has_departed in [false, true] {
+        let (mut server, state) = reconnect();
+        if has_departed {
+            server.message(departure_before(state));
         }
-        assert_eq!(passes_on_suspect(&mut server), is_alive);
+        assert_eq!(passes_on_suspect(&mut server), !has_departed);
 
         server.advance(Duration::from_secs(20));
-        assert!(
-            sent(&mut server)
-                .any(|it| matches!(MemberMessage::read(&it), Some(MemberMessage::Present { .. })))
-        );
+        let has_called = sent(&mut server)
+            .any(|it| matches!(MemberMessage::read(&it), Some(MemberMessage::Present { .. })));
+        assert_eq!(has_called, has_departed);
+    }
+}
+
+#[test]
+fn a_heartbeat_after_an_isolation_refutes_a_departure_in_either_order() {
+    for first in 0..2 {
+        let (mut server, state) = reconnect();
+        let heartbeat = RecordPart::empty(RecordState { beat: state.beat + 1, ..state });
+        let mut messages = [departure_before(state), GroupNews::Record(heartbeat).write()];
+        messages.swap(0, first);
+        messages.into_iter().for_each(|message| server.message(message));
+        assert!(passes_on_suspect(&mut server));
     }
 }
