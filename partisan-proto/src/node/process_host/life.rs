@@ -86,9 +86,8 @@ impl ProcessHost {
 
     fn stop_processes(&mut self, now: Instant, grace: Duration) {
         self.status.on_stop();
-        let is_supervisor = |process| {
-            self.processes.get(&process).is_some_and(|it| it.runner.supervisor().is_some())
-        };
+        let is_supervisor =
+            |process| self.processes.get(&process).is_some_and(|it| it.runner.only_supervises());
         self.stop = Some(
             Stop::of_all(now, grace, &self.mailboxes.directory).with_supervisors(is_supervisor),
         );

@@ -142,7 +142,7 @@ impl<E: Engine> Behaviour<E> {
     /// By default, the limits are those of the process's mailbox, but at least [`DEFAULT_HELD`]
     /// inputs and 16 MiB.
     ///
-    /// While a handler of an [`AsyncServer`](super::AsyncServer) is pending, excess inputs stay in
+    /// While a handler of an `AsyncServer` is pending, excess inputs stay in
     /// the mailbox instead, and none is dropped.
     #[must_use]
     pub const fn max_held(mut self, inputs: usize) -> Self {
@@ -586,6 +586,10 @@ impl<E: Engine> Actor for Behaviour<E> {
     #[inline]
     fn running_handler(&self) -> Option<u64> {
         self.progress().0
+    }
+
+    fn only_supervises(&self) -> bool {
+        E::STOPS_ITS_CHILDREN
     }
 
     fn stops_its_children(&self) -> bool {

@@ -236,6 +236,12 @@ impl<A: Actor + ?Sized> Runner<A> {
         caught(|| self.actor.stops_its_children())?.then_some(self.me.serial)
     }
 
+    /// See [`Actor::only_supervises`].
+    #[must_use]
+    pub fn only_supervises(&self) -> bool {
+        caught(|| self.actor.only_supervises()).unwrap_or(false)
+    }
+
     /// Which inputs the actor accepts now.
     #[inline]
     #[must_use]

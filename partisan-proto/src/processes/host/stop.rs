@@ -67,7 +67,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Processes that stop concurrently get a shared lock in no defined order.
 ///
 /// Most drivers leave all this to [`ProcessHost::stop`](crate::process_host::ProcessHost::stop). One
-/// with its own host first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
+/// with its own host also needs hidden methods, and should follow that source. It calls
+/// [`Stop::with_supervisors`], and then [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
 /// It reports each exit with [`Stop::on_ended`] and [`Stop::on_unfinished_handler`], calls
 /// [`Stop::observe_with`], and performs the steps that [`Stop::poll`] returns.
 ///
@@ -178,7 +179,8 @@ impl Stop {
         stop
     }
 
-    /// Recognizes the supervisors without children, which would otherwise count as processes that save.
+    /// Selects the processes that [only supervise](crate::processes::Actor::only_supervises). All others
+    /// that trap exits may need time to save.
     #[must_use]
     pub fn with_supervisors(mut self, is_supervisor: impl Fn(Serial) -> bool) -> Self {
         self.supervisors.extend(self.running.iter().copied().filter(|it| is_supervisor(*it)));
@@ -192,10 +194,7 @@ impl Stop {
                 self.services.insert(process);
                 return;
             }
-            Role::ChildOf(supervisor) => {
-                self.supervisors.insert(supervisor);
-                self.children.insert((supervisor, process));
-            }
+            Role::ChildOf(supervisor) => _ = self.children.insert((supervisor, process)),
             Role::Unsupervised | Role::Service => self.pending_exit_requests.push_back(process),
         }
         self.running.insert(process);

@@ -308,7 +308,7 @@ fn stop_of_a_tree(grace: Duration) -> Stop {
     stop.add(Serial(3), Role::ChildOf(SUPERVISOR));
     stop.add(Serial(9), Role::Service);
     assert_eq!(stop.poll(NOW, false), Some(StopStep::Ask(SUPERVISOR)));
-    stop
+    stop.with_supervisors(|it| it == SUPERVISOR)
 }
 
 fn exit(child: u64, reason: ExitReason) -> ProcessAct {
@@ -403,6 +403,7 @@ fn parents_are_spared_unless_two_trees_have_children_that_trap_exits() {
     for (supervisor, child) in [(3, 4), (5, 6), (6, 7)] {
         stop.add(Serial(child), Role::ChildOf(Serial(supervisor)));
     }
+    let stop = stop.with_supervisors(|Serial(it)| [3, 5, 6].contains(&it));
     for (saving, can_spare) in [(&[][..], true), (&[2, 4], true), (&[7], true), (&[4, 7], false)] {
         let traps_exits = |Serial(it)| [1, 3, 5, 6, 9].contains(&it) || saving.contains(&it);
         assert_eq!(stop.can_spare_parents(traps_exits), can_spare, "{saving:?}");

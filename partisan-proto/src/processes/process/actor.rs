@@ -112,6 +112,12 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         false
     }
 
+    /// Whether the actor does nothing at a shutdown but stop its children. If so, the node reserves no
+    /// time for it to save.
+    fn only_supervises(&self) -> bool {
+        false
+    }
+
     /// Whether the actor is a [keyed server](crate::processes::keyed). If a driver lets code call a
     /// key without the context, it marks the calls that such an actor makes with `nested_request`.
     /// The result must not change.

@@ -172,7 +172,7 @@ pub(crate) fn actor_task(
 
     let about = (process.id(), process.operations().clone());
     let mut runner = Runner::new(actor, process.id(), name);
-    if runner.supervisor().is_some() {
+    if runner.only_supervises() {
         process.state().set_supervisor();
     }
     runner.set_time_of_day(driver.machine.time_of_day());
