@@ -211,6 +211,10 @@ impl Actor for Inspected {
         self.server.lock().awaits(number)
     }
 
+    fn only_supervises(&self) -> bool {
+        self.server.lock().only_supervises()
+    }
+
     fn stops_its_children(&self) -> bool {
         self.server.lock().stops_its_children()
     }

@@ -47,7 +47,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///
 /// The wait also postpones the deadline for the handlers of children that trap exits, because they
 /// may have been blocked by the stuck one. It does not if another process that traps exits and
-/// is no supervisor has yet to stop, or an unsupervised one still works, because
+/// is more than a [supervisor](Stop::with_supervisors) has yet to stop, or an unsupervised one still works, because
 /// those may need all the remaining time.
 ///
 /// A supervised process outlives the linked processes that it has spawned, unless several supervision

@@ -113,7 +113,7 @@ pub trait Actor: fmt::Debug + core::marker::Send {
     }
 
     /// Whether the actor does nothing at a shutdown but stop its children. If so, the node reserves no
-    /// time for it to save.
+    /// time for it to save. The result must not change.
     fn only_supervises(&self) -> bool {
         false
     }
