@@ -226,10 +226,8 @@ impl GroupServer {
         reason: CloseReason,
     ) {
         let settles_at = self.connected.remove(&node);
-        if self.digests.servers.remove(&node) {
-            self.roll_call.on_server_down();
-        }
         self.roll_call.end_probe(node);
+        self.on_down_for_digests(cx, node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);
         }
@@ -480,7 +478,8 @@ impl GroupServer {
         // If this node has left its cluster, all its peers seem to have left.
         if !is_confirmed || self.connected.is_empty() {
             self.records.mark_unconfirmed(state.node);
-            if is_first {
+            // A hub may have had its notice from one client, and the others rely on it.
+            if is_first || self.is_hub(cx.me().node) {
                 let notice =
                     if cause == Cause::NoWitness { unwitnessed(state) } else { unconfirmed(state) };
                 self.broadcast(cx, &GroupNews::Lost(notice), Dissemination::Usual);

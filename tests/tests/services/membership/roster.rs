@@ -258,6 +258,13 @@ fn a_node_that_wakes_from_a_pause_revives_no_dead_neighbor() {
     sweep(7001..7002, has_faults);
 }
 
+#[test]
+#[ignore = "long tier"]
+fn the_clients_of_a_star_soon_drop_the_nodes_behind_a_second_partition() {
+    let has_faults = true;
+    [10033, 10043].into_iter().for_each(|seed| sweep(seed..seed + 1, has_faults));
+}
+
 fn seeds() -> Range<u64> {
     range("PARTISAN_SIM_SEEDS", 0..tier::pick_with_nightly(2, 15, 300))
 }
