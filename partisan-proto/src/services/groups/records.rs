@@ -48,6 +48,8 @@ struct Record {
     heartbeat_at: Instant,
     /// The highest heartbeat that has come from the node itself, or has revived it.
     proven_beat: u64,
+    /// When a higher heartbeat last refuted its death.
+    revived_at: Option<Instant>,
     /// Whether the node was declared dead. Its heartbeat is kept, so that stale gossip cannot
     /// revive it.
     is_dead: bool,
@@ -83,6 +85,7 @@ impl Record {
             expired_version: 0,
             heartbeat_at: now,
             proven_beat: 0,
+            revived_at: None,
             is_dead: false,
             is_unconfirmed: false,
             has_left: false,
@@ -200,6 +203,7 @@ impl Records {
             record.heartbeat_at = now;
             if core::mem::take(&mut record.is_dead) {
                 record.proven_beat = state.beat;
+                record.revived_at = Some(now);
             }
             record.has_left = false;
         }
@@ -395,14 +399,16 @@ impl Records {
         self.by_node.get(&node).filter(|it| !it.is_dead && it.heartbeat_at < at).map(|it| it.state)
     }
 
-    /// Takes the heartbeat from another server's challenge, which is no sign of life. It does not extend a
-    /// confirmed verdict, because others would believe that before the node can answer.
+    /// Takes the heartbeat from another server's challenge, which is no sign of life. Gossip with that heartbeat
+    /// then revives nobody. A verdict becomes unconfirmed, or others would believe it before the node can answer.
     pub(super) fn adopt_heartbeat(&mut self, challenged: &RecordState) {
         if let Some(record) = self.by_node.get_mut(&challenged.node)
             && record.state.server == challenged.server
-            && (!record.is_dead || record.is_unconfirmed)
+            && record.state.beat < challenged.beat
+            && !(record.is_dead && record.has_left)
         {
-            record.state.beat = record.state.beat.max(challenged.beat);
+            record.state.beat = challenged.beat;
+            record.is_unconfirmed |= record.is_dead;
         }
     }
 
@@ -418,6 +424,12 @@ impl Records {
     /// a real death, a neighbor that knows the last heartbeat sends a notice too.
     pub(super) fn is_outdated(&self, lost: &RecordState) -> bool {
         self.by_node.get(&lost.node).is_some_and(|record| lost.beat < record.proven_beat)
+    }
+
+    /// Whether a node is declared dead, or was within the last `span`.
+    pub(super) fn was_dead(&self, node: NodeId, now: Instant, span: Duration) -> bool {
+        let is_recent = |at| now.since(at) <= span;
+        self.by_node.get(&node).is_some_and(|it| it.is_dead || it.revived_at.is_some_and(is_recent))
     }
 
     pub(super) fn is_dead(&self, node: NodeId) -> bool {

@@ -21,16 +21,16 @@
 //!
 //! A server also suspects nodes that were not its neighbors. Such an *indirect* suspicion has three causes:
 //!
-//! - Another server has declared the node dead, but this server knows a newer heartbeat.
+//! - Another server has declared the node dead, but this server knows a newer heartbeat, or has just held
+//!   that server dead itself.
 //! - An on-demand session with the node has failed. This server may be the one that is cut off, so it
 //!   marks its verdict as [`unconfirmed`], and every other server verifies it with its own suspicion.
 //! - The node was absent from a [roll call](super::roll_call). That verdict is unconfirmed too. The suspect
 //!   gets more time, unless another cause arises.
 //!
 //! A node that is cut off declares its neighbors dead, and reports those deaths when it reconnects. If it had no
-//! peer left, it marks them as unconfirmed. Otherwise the heartbeats of those neighbors contradict it. In a
-//! full mesh there may be none, so a server does not immediately believe the death of a node to which it is
-//! connected.
+//! peer left, it marks them as unconfirmed. Otherwise its receivers verify them, for the first of these causes.
+//! Nor does a server immediately believe the death of a node to which it is connected.
 
 use alloc::vec::Vec;
 
@@ -512,6 +512,13 @@ impl GroupServer {
                 self.rewind_broadcasts(node);
                 self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
             }
+        } else if self.is_from_other_side(cx, &lost) {
+            self.suspect_indirectly(
+                cx,
+                node,
+                Cause::NoWitness,
+                cx.rtt().overlay(REFUTE_TIMEOUT) / 2,
+            );
         } else if !self.connected.contains_key(&node) || !self.records.can_gossip(node) {
             if self.defer_notice(cx, lost) {
                 return;
@@ -540,6 +547,20 @@ impl GroupServer {
                 self.set_timer(cx, delay, task);
             }
         }
+    }
+
+    /// Whether the notice that is being handled may have waited behind a network partition, and its subject can
+    /// refute it. A node that catches up was itself cut off, and the client of a star defers notices anyway.
+    fn is_from_other_side(&self, cx: &ActorContext<'_>, lost: &RecordState) -> bool {
+        let was_cut_off =
+            |from| from != lost.node && self.records.was_dead(from, cx.now(), DETECTION_TIME);
+        cx.cast_from.is_some_and(was_cut_off)
+            && !is_farewell(lost)
+            && self.records.state(lost.node).is_some_and(|state| state.server == lost.server)
+            && self.records.can_gossip(lost.node)
+            && !self.connected.contains_key(&lost.node)
+            && self.catch_up.is_none()
+            && !self.has_only_hubs(cx)
     }
 
     /// Tells a peer that it was declared dead. The notice may have spread by anti-entropy and never

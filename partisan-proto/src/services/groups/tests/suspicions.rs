@@ -4,8 +4,9 @@ use super::super::messages::{MemberMessage, gossip_name};
 use super::super::records::unwitnessed;
 use super::*;
 use crate::interface::{ReachNews, Signal};
+use crate::processes::Input;
 use crate::processes::envelope::as_cast;
-use crate::types::CloseReason;
+use crate::types::{ChannelId, CloseReason};
 
 const PEER: u64 = 5;
 const SUSPECT: u64 = 7;
@@ -155,5 +156,25 @@ fn a_heartbeat_after_an_isolation_refutes_a_departure_in_either_order() {
         messages.swap(0, first);
         messages.into_iter().for_each(|message| server.message(message));
         assert!(passes_on_suspect(&mut server));
+    }
+}
+
+#[test]
+fn the_verdict_of_a_node_that_was_just_dead_is_verified() {
+    for (revived_for, is_verified) in [(None, true), (Some(9), true), (Some(11), false)] {
+        let (mut server, state) = start();
+        let author = first_record(9).state;
+        server.message(GroupNews::Lost(author).write());
+        if let Some(seconds) = revived_for {
+            server.message(
+                GroupNews::Record(RecordPart::empty(RecordState { beat: 2, ..author })).write(),
+            );
+            server.run();
+            server.advance(Duration::from_secs(seconds));
+        }
+
+        let payload = GroupNews::Lost(state).write();
+        server.put(Input::Message { from: author.node, channel: ChannelId::DEFAULT, payload });
+        assert_eq!(time_to_verdict(&mut server) > 0, is_verified, "{revived_for:?}");
     }
 }
