@@ -623,10 +623,6 @@ impl Actor for KeyedProcess {
         number == self.monitor || self.server.as_ref().is_some_and(|server| server.awaits(number))
     }
 
-    fn only_supervises(&self) -> bool {
-        self.server.as_ref().is_some_and(|server| server.only_supervises())
-    }
-
     fn stops_its_children(&self) -> bool {
         self.server.as_ref().is_some_and(|server| server.stops_its_children())
     }
