@@ -14,8 +14,7 @@
 //!   absent. A server therefore asks such a *silent* peer for its neighbors. Their names spread as *required*, and
 //!   the call is void unless they are all present.
 //! - In a star only the hubs take part, after a session between two of them has ended, or at the first
-//!   departure after a revival. A hub that is alone does not wait for that departure.
-//!   Their clients are silent peers.
+//!   departure after a revival. Their clients are silent peers.
 //! - In a full mesh a server asks only one peer, because each node is a witness of all others.
 
 use alloc::vec::Vec;
@@ -128,12 +127,11 @@ impl RollCall {
     }
 
     /// Notes that a higher heartbeat has revived a node that is not connected. It may be from before the node's
-    /// death, and have been held up by a partition. If this hub is connected to another server, the node has
-    /// probably just returned to that one.
-    pub(super) const fn on_revival(&mut self, has_other_server: bool) {
-        self.has_revival = self.is_hub;
-        if !has_other_server {
-            self.prompt();
+    /// death, and have been held up by a partition.
+    pub(super) const fn on_revival(&mut self) {
+        match self.is_hub {
+            true => self.has_revival = true,
+            false => self.prompt(),
         }
     }
 

@@ -549,12 +549,13 @@ impl GroupServer {
         }
     }
 
-    /// Whether the notice that is being handled may have waited behind a network partition, and its subject can
-    /// refute it. A node that catches up was itself cut off, and the client of a star defers notices anyway.
+    /// Whether the notice that is being handled may have waited behind a network partition, and is about a node on
+    /// this side that can refute it. A node that catches up was itself cut off, and the client of a star defers
+    /// notices anyway.
     fn is_from_other_side(&self, cx: &ActorContext<'_>, lost: &RecordState) -> bool {
-        let was_cut_off =
-            |from| from != lost.node && self.records.was_dead(from, cx.now(), DETECTION_TIME);
+        let was_cut_off = |node| self.records.was_dead(node, cx.now(), DETECTION_TIME);
         cx.cast_from.is_some_and(was_cut_off)
+            && !was_cut_off(lost.node)
             && !is_farewell(lost)
             && self.records.state(lost.node).is_some_and(|state| state.server == lost.server)
             && self.records.can_gossip(lost.node)

@@ -307,7 +307,7 @@ impl GroupServer {
                 && !self.connected.contains_key(&own.node)
             {
                 departed.beat = own.beat;
-                self.roll_call.on_revival(!self.digests.servers.is_empty());
+                self.roll_call.on_revival();
             }
         }
         if let Some(roster) = &mut self.roster {

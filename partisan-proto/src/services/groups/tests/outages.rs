@@ -52,7 +52,7 @@ fn a_hub_calls_the_roll_only_after_it_may_have_lost_its_path_to_another_server()
     let mut call = RollCall::default();
     call.become_hub();
     (5..9).for_each(|client| call.on_change(at(0), &departure(client)));
-    call.on_revival(true);
+    call.on_revival();
     assert!(!call.is_due());
 
     call.on_change(at(0), &departure(9));
@@ -60,10 +60,6 @@ fn a_hub_calls_the_roll_only_after_it_may_have_lost_its_path_to_another_server()
     call.begin(vec![]);
     call.on_change(at(0), &departure(10));
     assert!(!call.is_due());
-
-    call.on_revival(false);
-    assert!(call.is_due());
-    call.begin(vec![]);
 
     call.on_server_down();
     assert!(call.is_due());
@@ -85,7 +81,7 @@ fn a_roll_call_that_is_late_or_unanswered_reports_nobody() {
     let mut call = RollCall::default();
     assert!(call.can_join(8) && !call.can_join(7));
 
-    call.on_revival(false);
+    call.on_revival();
     call.begin(vec![node(4)]);
     assert_eq!(complete(&mut call, at(0)).1, []);
 }
@@ -172,7 +168,7 @@ fn a_node_that_departs_during_a_roll_call_is_not_exempt_from_the_next() {
 #[test]
 fn a_silent_partner_voids_a_roll_call_which_is_repeated_twice() {
     let mut call = RollCall::default();
-    call.on_revival(false);
+    call.on_revival();
     for is_repeated in [true, true, false, false] {
         join(&mut call, node(3), vec![], vec![node(4)]);
         assert_eq!(complete(&mut call, at(0)).1, []);

@@ -178,3 +178,19 @@ fn the_verdict_of_a_node_that_was_just_dead_is_verified() {
         assert_eq!(time_to_verdict(&mut server) > 0, is_verified, "{revived_for:?}");
     }
 }
+
+#[test]
+fn a_verdict_among_nodes_that_were_cut_off_together_is_believed() {
+    let (mut server, state) = start();
+    let author = first_record(9).state;
+    let mut revival = first_record(SUSPECT);
+    revival.state.beat = state.beat + 1;
+    let payload = GroupNews::Lost(revival.state).write();
+    for news in [GroupNews::Lost(author), GroupNews::Lost(state), GroupNews::Record(revival)] {
+        server.message(news.write());
+    }
+    assert!(passes_on_suspect(&mut server));
+
+    server.put(Input::Message { from: author.node, channel: ChannelId::DEFAULT, payload });
+    assert_eq!(time_to_verdict(&mut server), 0);
+}
