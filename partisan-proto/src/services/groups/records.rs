@@ -48,8 +48,9 @@ struct Record {
     heartbeat_at: Instant,
     /// The highest heartbeat that has come from the node itself, or has revived it.
     proven_beat: u64,
-    /// When a higher heartbeat last refuted its death.
-    revived_at: Option<Instant>,
+    /// When this server learned of the run, or a higher heartbeat last refuted its death.
+    alive_since: Instant,
+    has_revived: bool,
     /// Whether the node was declared dead. Its heartbeat is kept, so that stale gossip cannot
     /// revive it.
     is_dead: bool,
@@ -85,7 +86,8 @@ impl Record {
             expired_version: 0,
             heartbeat_at: now,
             proven_beat: 0,
-            revived_at: None,
+            alive_since: now,
+            has_revived: false,
             is_dead: false,
             is_unconfirmed: false,
             has_left: false,
@@ -203,7 +205,8 @@ impl Records {
             record.heartbeat_at = now;
             if core::mem::take(&mut record.is_dead) {
                 record.proven_beat = state.beat;
-                record.revived_at = Some(now);
+                record.alive_since = now;
+                record.has_revived = true;
             }
             record.has_left = false;
         }
@@ -428,8 +431,14 @@ impl Records {
 
     /// Whether a node is declared dead, or was within the last `span`.
     pub(super) fn was_dead(&self, node: NodeId, now: Instant, span: Duration) -> bool {
-        let is_recent = |at| now.since(at) <= span;
-        self.by_node.get(&node).is_some_and(|it| it.is_dead || it.revived_at.is_some_and(is_recent))
+        let record = self.by_node.get(&node);
+        record.is_some_and(|it| it.is_dead || (it.has_revived && now.since(it.alive_since) <= span))
+    }
+
+    /// Whether the run in this state has been known and alive for more than `span`.
+    pub(super) fn has_lived(&self, state: &RecordState, now: Instant, span: Duration) -> bool {
+        let record = self.by_node.get(&state.node).filter(|it| it.state.server == state.server);
+        record.is_some_and(|it| !it.is_dead && now.since(it.alive_since) > span)
     }
 
     pub(super) fn is_dead(&self, node: NodeId) -> bool {

@@ -555,9 +555,8 @@ impl GroupServer {
     fn is_from_other_side(&self, cx: &ActorContext<'_>, lost: &RecordState) -> bool {
         let was_cut_off = |node| self.records.was_dead(node, cx.now(), DETECTION_TIME);
         cx.cast_from.is_some_and(was_cut_off)
-            && !was_cut_off(lost.node)
+            && self.records.has_lived(lost, cx.now(), DETECTION_TIME)
             && !is_farewell(lost)
-            && self.records.state(lost.node).is_some_and(|state| state.server == lost.server)
             && self.records.can_gossip(lost.node)
             && !self.connected.contains_key(&lost.node)
             && self.catch_up.is_none()

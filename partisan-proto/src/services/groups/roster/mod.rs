@@ -295,8 +295,8 @@ impl GroupServer {
     }
 
     /// Takes the departures that a peer knows. A higher heartbeat from before this node's isolation proves
-    /// nothing, since it may have been the last. So that node counts as departed until its next heartbeat, and a
-    /// roll call checks it.
+    /// nothing, since it may have been the last. So that node counts as departed until its next heartbeat, and the
+    /// next roll call checks it.
     pub(super) fn on_departed(&mut self, cx: &ActorContext<'_>, mut states: Vec<RecordState>) {
         let reconnected_at = self.suspicions.reconnected_at();
         for departed in &mut states {

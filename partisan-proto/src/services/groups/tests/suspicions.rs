@@ -161,8 +161,11 @@ fn a_heartbeat_after_an_isolation_refutes_a_departure_in_either_order() {
 
 #[test]
 fn the_verdict_of_a_node_that_was_just_dead_is_verified() {
-    for (revived_for, is_verified) in [(None, true), (Some(9), true), (Some(11), false)] {
+    for (known_for, revived_for, is_verified) in
+        [(11, None, true), (11, Some(9), true), (11, Some(11), false), (9, None, false)]
+    {
         let (mut server, state) = start();
+        server.advance(Duration::from_secs(known_for));
         let author = first_record(9).state;
         server.message(GroupNews::Lost(author).write());
         if let Some(seconds) = revived_for {
@@ -175,13 +178,14 @@ fn the_verdict_of_a_node_that_was_just_dead_is_verified() {
 
         let payload = GroupNews::Lost(state).write();
         server.put(Input::Message { from: author.node, channel: ChannelId::DEFAULT, payload });
-        assert_eq!(time_to_verdict(&mut server) > 0, is_verified, "{revived_for:?}");
+        assert_eq!(time_to_verdict(&mut server) > 0, is_verified, "{known_for}, {revived_for:?}");
     }
 }
 
 #[test]
 fn a_verdict_among_nodes_that_were_cut_off_together_is_believed() {
     let (mut server, state) = start();
+    server.advance(Duration::from_secs(11));
     let author = first_record(9).state;
     let mut revival = first_record(SUSPECT);
     revival.state.beat = state.beat + 1;
