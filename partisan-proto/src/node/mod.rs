@@ -424,8 +424,12 @@ impl Node {
     /// Records that the driver has begun the [`Stop`] of all processes, so that supervised parents can outlive
     /// their linked processes. Only the first call counts.
     pub fn on_processes_stopping(&mut self, stop: &Stop) {
+        if self.optional.get().is_none_or(|it| it.processes.parents.is_stopping()) {
+            return;
+        }
+        let can_spare = stop.can_spare_parents(|process| self.shutdown_signal(process).is_some());
         if let Some(optional) = self.optional.get_mut() {
-            optional.processes.on_stopping(stop);
+            optional.processes.parents.on_stopping(can_spare);
         }
     }
 

@@ -3,13 +3,12 @@
 //! - On threads, a parent can be killed while it asks for the spawn. The spawn then fails, because
 //!   the link would have ended the new process.
 //! - A shutdown stops a linked process at once, but a supervised parent only in its turn. So that
-//!   exit does not end the parent, within the limits that [`Stop`] describes.
+//!   exit does not end the parent, within the limits that `Stop` describes.
 
 use alloc::collections::VecDeque;
 
 use super::Processes;
 use crate::interface::Context;
-use crate::processes::host::Stop;
 use crate::types::ordered::OrderedSet;
 use crate::types::{ExitReason, Serial};
 
@@ -27,6 +26,14 @@ pub(crate) struct Parents {
 }
 
 impl Parents {
+    pub(crate) const fn is_stopping(&self) -> bool {
+        self.can_spare.is_some()
+    }
+
+    pub(crate) const fn on_stopping(&mut self, can_spare: bool) {
+        self.can_spare = Some(can_spare);
+    }
+
     pub(crate) fn spared(&self) -> impl Iterator<Item = Serial> {
         self.spared.iter().copied()
     }
@@ -44,11 +51,6 @@ impl Parents {
 }
 
 impl Processes {
-    pub(crate) fn on_stopping(&mut self, stop: &Stop) {
-        let traps_exits = |process| self.table.get(&process).is_some_and(|it| it.trap_exit);
-        self.parents.can_spare.get_or_insert_with(|| stop.can_spare_parents(traps_exits));
-    }
-
     pub(super) fn has_failed(&self, parent: Serial) -> bool {
         !self.table.contains_key(&parent) && self.parents.failed.contains(&parent)
     }
