@@ -11,8 +11,7 @@
 //!
 //! The list differs from the group in two cases. A node without any peer cannot tell who is alive, so it soon
 //! lists only itself. And a node that is new or was isolated leaves out the nodes whose departure its peers
-//! know: it may still have their records, or get them from a broadcast cache. It does not offer those
-//! records to a peer that lacks them.
+//! know: it may still have their records, or get them from a broadcast cache.
 
 mod entry;
 mod list;
@@ -30,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use self::list::{Departure, List, Listed};
 use super::catch_up::catch_up_timeout;
 use super::exchange::{BATCH_DELAY, Task};
-use super::records::{Change, DEPARTED_TTL, MAX_RECORDS, Records, is_no_fresher};
+use super::records::{Change, MAX_RECORDS, Records, is_no_fresher};
 use super::suspicion::suspicion_timeout;
 use super::values::Values;
 use super::{GroupServer, MAX_WAITING, Place, RecordState};
@@ -138,7 +137,7 @@ impl Roster {
     }
 
     /// Keeps these nodes from being added to the list, unless they show a higher heartbeat.
-    fn on_departed(&mut self, until: Instant, states: Vec<RecordState>) {
+    pub(super) fn on_departed(&mut self, until: Instant, states: Vec<RecordState>) {
         for state in states.into_iter().take(MAX_RECORDS - self.departed.len()) {
             if !self.has_departed(&state) {
                 self.departed.insert(state.node, (state, until));
@@ -211,7 +210,7 @@ impl Roster {
         }
     }
 
-    pub(super) fn has_departed(&self, state: &RecordState) -> bool {
+    fn has_departed(&self, state: &RecordState) -> bool {
         self.departed.get(&state.node).is_some_and(|(last, _)| is_no_fresher(state, last))
     }
 
@@ -291,27 +290,6 @@ impl GroupServer {
     pub(super) fn on_peer_for_roster(&mut self) {
         if self.roster.as_ref().is_some_and(|roster| roster.standing == Standing::Alone) {
             self.set_standing(Standing::Member);
-        }
-    }
-
-    /// Takes the departures that a peer knows. A higher heartbeat from before this node's isolation proves
-    /// nothing, since it may have been the last. So that node counts as departed until its next heartbeat, and the
-    /// next roll call checks it.
-    pub(super) fn on_departed(&mut self, cx: &ActorContext<'_>, mut states: Vec<RecordState>) {
-        let reconnected_at = self.suspicions.reconnected_at();
-        for departed in &mut states {
-            if let Some(own) = self.records.state_from_before(departed.node, reconnected_at)
-                && own.server == departed.server
-                && own.beat > departed.beat
-                && own.node != cx.me().node
-                && !self.connected.contains_key(&own.node)
-            {
-                departed.beat = own.beat;
-                self.roll_call.on_revival();
-            }
-        }
-        if let Some(roster) = &mut self.roster {
-            roster.on_departed(cx.now() + DEPARTED_TTL, states);
         }
     }
 
