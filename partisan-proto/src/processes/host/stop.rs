@@ -294,6 +294,13 @@ impl Stop {
         self.children.range(all).map(|(_, child)| *child)
     }
 
+    /// The children whose supervisors still run.
+    fn supervised_children(&self) -> impl Iterator<Item = Serial> {
+        let pairs =
+            self.children.iter().filter(|(supervisor, _)| self.running.contains(supervisor));
+        pairs.map(|(_, child)| *child)
+    }
+
     fn is_child(&self, supervisor: ProcessId, child: ProcessId) -> bool {
         child == ProcessId { serial: child.serial, ..supervisor }
             && self.children.contains(&(supervisor.serial, child.serial))
@@ -374,9 +381,7 @@ impl Stop {
         // A parent may serve a sibling that saves, until its own turn.
         let serving = OrderedSet::from_iter(spared.filter(|it| !self.supervised.is_finishing(*it)));
         // A process that traps exits may be in its `terminate`, unless its turn is still to come.
-        let pairs =
-            self.children.iter().filter(|(supervisor, _)| self.running.contains(supervisor));
-        let before_turn = pairs.map(|(_, child)| *child).filter(|it| !self.spared.has_timeout(*it));
+        let before_turn = self.supervised_children().filter(|it| !self.spared.has_timeout(*it));
 
         let not_trapping = self.running.iter().copied().filter(move |it| !traps_exits(*it));
         not_trapping.chain(before_turn).filter(move |it| !serving.contains(it))
@@ -390,9 +395,7 @@ impl Stop {
 
     /// Takes the overdue handlers of children that trap exits, unless others may need their time.
     fn take_postponable(&mut self, traps_exits: impl Fn(Serial) -> bool) -> Vec<(Serial, u64)> {
-        let pairs =
-            self.children.iter().filter(|(supervisor, _)| self.running.contains(supervisor));
-        let supervised: OrderedSet<Serial> = pairs.map(|(_, child)| *child).collect();
+        let supervised: OrderedSet<Serial> = self.supervised_children().collect();
         let overdue: OrderedSet<Serial> =
             self.handlers.iter().flatten().map(|(process, _)| *process).collect();
         let needs_time = |process: &Serial| {

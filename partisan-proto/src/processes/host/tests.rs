@@ -451,9 +451,8 @@ fn only_a_slow_handler_that_serves_no_save_ends_a_spared_parent() {
         let traps_exits = |it| it == SUPERVISOR || it == Serial(4);
         let mut stop = stop_of_a_tree(SECOND * 5);
         stop.add(Serial(4), Role::ChildOf(SUPERVISOR));
-        stop.intercept(NOW, process(1, 1), &exit(turn, ExitReason::Shutdown), |it| {
-            !traps_exits(it)
-        });
+        let act = exit(turn, ExitReason::Shutdown);
+        assert_eq!(stop.intercept(NOW, process(1, 1), &act, |it| !traps_exits(it)), turn != 4);
         assert_eq!(stop.poll(NOW, false), (turn != 4).then_some(StopStep::Ask(Serial(turn))));
 
         let mut now = NOW;
