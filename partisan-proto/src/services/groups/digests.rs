@@ -16,7 +16,7 @@
 
 use alloc::vec::Vec;
 
-use super::exchange::Task;
+use super::exchange::{Task, next_in_turn};
 use super::messages::{MemberMessage, hub_name};
 use super::records::Change;
 use super::{GroupServer, RecordPart, RecordState};
@@ -51,6 +51,19 @@ impl GroupServer {
             self.change(cx, Change { place: hub_name(node), process, joined: true });
         } else {
             self.digests.servers.insert(node);
+        }
+    }
+
+    /// Handles the end of a session, if that was with a server of the star. A hub then calls the roll. A client
+    /// compares with another hub, so that the call also covers the nodes that only the client has heard of.
+    pub(super) fn on_down_for_digests(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        if self.digests.servers.remove(&node) {
+            self.roll_call.on_server_down();
+        } else if self.is_hub(node)
+            && self.has_only_hubs(cx)
+            && let Some(hub) = next_in_turn(cx.me().node, self.compared, self.neighbors(cx.now()))
+        {
+            self.ask_digest(cx, hub);
         }
     }
 

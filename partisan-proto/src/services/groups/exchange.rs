@@ -476,7 +476,10 @@ impl GroupServer {
             self.on_own_state(cx, own);
         }
 
-        let (parts, more) = self.records.newer(known, all);
+        let has_departed = |state: &RecordState| {
+            state.node != me && self.roster.as_ref().is_some_and(|it| it.has_departed(state))
+        };
+        let (parts, more) = self.records.newer(known, |state| all && !has_departed(state));
         // Answer even if there is nothing new, because a server that is catching up waits for it.
         Self::send(cx, from, GroupNews::Answer { from: me, parts, more }.write());
 

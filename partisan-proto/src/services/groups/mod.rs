@@ -60,7 +60,9 @@
 //! its groups when it ends. The processes of a crashed node leave within about four seconds after a
 //! neighbor has detected the crash. If no neighbor can report it, for example across a network
 //! partition, they leave within 30 s, because several departures prompt a roll call of the remaining
-//! nodes. When a partition heals, each side learns the processes of the other.
+//! nodes. A second fault within that time can add a few seconds. When a partition heals, each side learns
+//! the processes of the other. For ten seconds, a node on one side may get six seconds to refute a verdict
+//! from the other.
 //!
 //! A roll call takes four seconds, and sends four bytes for each node on each link. Restarts count as
 //! departures, so it recurs during a fast rolling restart.

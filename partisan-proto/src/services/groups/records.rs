@@ -48,6 +48,9 @@ struct Record {
     heartbeat_at: Instant,
     /// The highest heartbeat that has come from the node itself, or has revived it.
     proven_beat: u64,
+    /// When this server learned of the run, or a higher heartbeat last refuted its death.
+    alive_since: Instant,
+    has_revived: bool,
     /// Whether the node was declared dead. Its heartbeat is kept, so that stale gossip cannot
     /// revive it.
     is_dead: bool,
@@ -83,6 +86,8 @@ impl Record {
             expired_version: 0,
             heartbeat_at: now,
             proven_beat: 0,
+            alive_since: now,
+            has_revived: false,
             is_dead: false,
             is_unconfirmed: false,
             has_left: false,
@@ -200,6 +205,8 @@ impl Records {
             record.heartbeat_at = now;
             if core::mem::take(&mut record.is_dead) {
                 record.proven_beat = state.beat;
+                record.alive_since = now;
+                record.has_revived = true;
             }
             record.has_left = false;
         }
@@ -390,14 +397,21 @@ impl Records {
         self.by_node.get(&node).filter(|record| !record.is_dead).map(|record| record.state)
     }
 
-    /// Takes the heartbeat from another server's challenge, which is no sign of life. It does not extend a
-    /// confirmed verdict, because others would believe that before the node can answer.
+    /// Like [`Records::state`], unless the heartbeat has grown at or after this time.
+    pub(super) fn state_from_before(&self, node: NodeId, at: Instant) -> Option<RecordState> {
+        self.by_node.get(&node).filter(|it| !it.is_dead && it.heartbeat_at < at).map(|it| it.state)
+    }
+
+    /// Takes the heartbeat from another server's challenge, which is no sign of life. Gossip with that heartbeat
+    /// then revives nobody. A verdict becomes unconfirmed, or others would believe it before the node can answer.
     pub(super) fn adopt_heartbeat(&mut self, challenged: &RecordState) {
         if let Some(record) = self.by_node.get_mut(&challenged.node)
             && record.state.server == challenged.server
-            && (!record.is_dead || record.is_unconfirmed)
+            && record.state.beat < challenged.beat
+            && !(record.is_dead && record.has_left)
         {
-            record.state.beat = record.state.beat.max(challenged.beat);
+            record.state.beat = challenged.beat;
+            record.is_unconfirmed |= record.is_dead;
         }
     }
 
@@ -413,6 +427,18 @@ impl Records {
     /// a real death, a neighbor that knows the last heartbeat sends a notice too.
     pub(super) fn is_outdated(&self, lost: &RecordState) -> bool {
         self.by_node.get(&lost.node).is_some_and(|record| lost.beat < record.proven_beat)
+    }
+
+    /// Whether a node is declared dead, or was within the last `span`.
+    pub(super) fn was_dead(&self, node: NodeId, now: Instant, span: Duration) -> bool {
+        let record = self.by_node.get(&node);
+        record.is_some_and(|it| it.is_dead || (it.has_revived && now.since(it.alive_since) <= span))
+    }
+
+    /// Whether the run in this state has been known and alive for more than `span`.
+    pub(super) fn has_lived(&self, state: &RecordState, now: Instant, span: Duration) -> bool {
+        let record = self.by_node.get(&state.node).filter(|it| it.state.server == state.server);
+        record.is_some_and(|it| !it.is_dead && now.since(it.alive_since) > span)
     }
 
     pub(super) fn is_dead(&self, node: NodeId) -> bool {
@@ -496,8 +522,12 @@ impl Records {
     }
 
     /// The changes that another server lacks, and whether more remain than fit into one message.
-    /// `theirs` must be sorted by node. Unless `all` is set, only the nodes in it are covered.
-    pub(super) fn newer(&self, theirs: &[RecordState], all: bool) -> (Vec<RecordPart>, bool) {
+    /// `theirs` must be sorted by node. Of the records that are not in it, `is_offered` selects some.
+    pub(super) fn newer(
+        &self,
+        theirs: &[RecordState],
+        is_offered: impl Fn(&RecordState) -> bool,
+    ) -> (Vec<RecordPart>, bool) {
         let mut parts = Vec::new();
         let mut room = MAX_CHANGES;
         for record in self.by_node.values().filter(|record| !record.is_dead) {
@@ -505,7 +535,7 @@ impl Records {
             let known = known.ok().map(|place| &theirs[place]);
             let newer = match known {
                 Some(known) => is_newer(&record.state, known),
-                None => all,
+                None => is_offered(&record.state),
             };
             if !newer {
                 continue;

@@ -21,7 +21,7 @@ use super::messages::{
 };
 use super::probes::Probes;
 use super::reading::Sizes;
-use super::records::{Change, DEPARTED_TTL, MAX_CHANGES, Records, farewell};
+use super::records::{Change, MAX_CHANGES, Records, farewell};
 use super::repair::Gaps;
 use super::roll_call::{self, RollCall};
 use super::roster::{ROSTER_GROUP, Roster};
@@ -281,11 +281,7 @@ impl GroupServer {
                     Self::send(cx, from, MemberMessage::Departed(states.to_vec()).write());
                 }
             }
-            MemberMessage::Departed(states) => {
-                if let Some(roster) = &mut self.roster {
-                    roster.on_departed(cx.now() + DEPARTED_TTL, states);
-                }
-            }
+            MemberMessage::Departed(states) => self.on_departed(cx, states),
 
             MemberMessage::Offer { group, reply_to, payload } => {
                 let message = Offer::new(me.serial, from, channel, payload.into());

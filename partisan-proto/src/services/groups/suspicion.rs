@@ -21,16 +21,16 @@
 //!
 //! A server also suspects nodes that were not its neighbors. Such an *indirect* suspicion has three causes:
 //!
-//! - Another server has declared the node dead, but this server knows a newer heartbeat.
+//! - Another server has declared the node dead, but this server knows a newer heartbeat, or has just held
+//!   that server dead itself.
 //! - An on-demand session with the node has failed. This server may be the one that is cut off, so it
 //!   marks its verdict as [`unconfirmed`], and every other server verifies it with its own suspicion.
 //! - The node was absent from a [roll call](super::roll_call). That verdict is unconfirmed too. The suspect
 //!   gets more time, unless another cause arises.
 //!
 //! A node that is cut off declares its neighbors dead, and reports those deaths when it reconnects. If it had no
-//! peer left, it marks them as unconfirmed. Otherwise the heartbeats of those neighbors contradict it. In a
-//! full mesh there may be none, so a server does not immediately believe the death of a node to which it is
-//! connected.
+//! peer left, it marks them as unconfirmed. Otherwise its receivers verify them, for the first of these causes.
+//! Nor does a server immediately believe the death of a node to which it is connected.
 
 use alloc::vec::Vec;
 
@@ -74,6 +74,8 @@ pub(super) struct Suspicions {
     by_node: OrderedMap<NodeId, Suspicion>,
     /// When the last session ended, while there is none.
     isolated_at: Option<Instant>,
+    /// When the last such isolation ended.
+    reconnected_at: Instant,
     /// Whether a node that was already declared dead has lost its session since the last refutation.
     is_suspected_by_dead: bool,
     /// Until when a further silent neighbor needs no new heartbeat.
@@ -187,9 +189,14 @@ impl Suspicions {
         self.isolated_at
     }
 
+    pub(super) const fn reconnected_at(&self) -> Instant {
+        self.reconnected_at
+    }
+
     /// Marks the verdicts from the time without a peer as unconfirmed, including those that are still to come.
     pub(super) fn end_isolation(&mut self, now: Instant, records: &mut Records) {
         if let Some(at) = self.isolated_at.take() {
+            self.reconnected_at = now;
             records.mark_recent_unconfirmed(now, now.since(at) + DETECTION_TIME);
             self.by_node.values_mut().for_each(|suspicion| suspicion.is_unconfirmed = true);
         }
@@ -219,10 +226,8 @@ impl GroupServer {
         reason: CloseReason,
     ) {
         let settles_at = self.connected.remove(&node);
-        if self.digests.servers.remove(&node) {
-            self.roll_call.on_server_down();
-        }
         self.roll_call.end_probe(node);
+        self.on_down_for_digests(cx, node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);
         }
@@ -473,7 +478,8 @@ impl GroupServer {
         // If this node has left its cluster, all its peers seem to have left.
         if !is_confirmed || self.connected.is_empty() {
             self.records.mark_unconfirmed(state.node);
-            if is_first {
+            // A hub may have had its notice from one client, and the others rely on it.
+            if is_first || self.is_hub(cx.me().node) {
                 let notice =
                     if cause == Cause::NoWitness { unwitnessed(state) } else { unconfirmed(state) };
                 self.broadcast(cx, &GroupNews::Lost(notice), Dissemination::Usual);
@@ -506,6 +512,13 @@ impl GroupServer {
                 self.rewind_broadcasts(node);
                 self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
             }
+        } else if self.is_from_other_side(cx, &lost) {
+            self.suspect_indirectly(
+                cx,
+                node,
+                Cause::NoWitness,
+                cx.rtt().overlay(REFUTE_TIMEOUT) / 2,
+            );
         } else if !self.connected.contains_key(&node) || !self.records.can_gossip(node) {
             if self.defer_notice(cx, lost) {
                 return;
@@ -534,6 +547,20 @@ impl GroupServer {
                 self.set_timer(cx, delay, task);
             }
         }
+    }
+
+    /// Whether the notice that is being handled may have waited behind a network partition, and is about a node on
+    /// this side that can refute it. A node that catches up was itself cut off, and the client of a star defers
+    /// notices anyway.
+    fn is_from_other_side(&self, cx: &ActorContext<'_>, lost: &RecordState) -> bool {
+        let was_cut_off = |node| self.records.was_dead(node, cx.now(), DETECTION_TIME);
+        cx.cast_from.is_some_and(was_cut_off)
+            && self.records.has_lived(lost, cx.now(), DETECTION_TIME)
+            && !is_farewell(lost)
+            && self.records.can_gossip(lost.node)
+            && !self.connected.contains_key(&lost.node)
+            && self.catch_up.is_none()
+            && !self.has_only_hubs(cx)
     }
 
     /// Tells a peer that it was declared dead. The notice may have spread by anti-entropy and never

@@ -50,7 +50,7 @@ fn after_faults_all_rosters_agree() {
 #[ignore = "long tier"]
 fn nightly_partitions_in_quick_succession_leave_the_rosters_right() {
     let has_faults = true;
-    [1066, 2001, 2008, 2043, 2073, 2098, 3088]
+    [1066, 2001, 2008, 2043, 2073, 2098, 3088, 13186, 13207, 13291]
         .into_iter()
         .for_each(|seed| sweep(seed..seed + 1, has_faults));
 }
@@ -249,6 +249,20 @@ fn run(test: impl AsyncFn(Simulation) + Sync) {
 fn hyparview_merges_again_soon_after_an_earlier_partition() {
     let has_faults = true;
     [7066, 7136].into_iter().for_each(|seed| sweep(seed..seed + 1, has_faults));
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_node_that_wakes_from_a_pause_revives_no_dead_neighbor() {
+    let has_faults = true;
+    sweep(7001..7002, has_faults);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn the_clients_of_a_star_soon_drop_the_nodes_behind_a_second_partition() {
+    let has_faults = true;
+    [10033, 10043].into_iter().for_each(|seed| sweep(seed..seed + 1, has_faults));
 }
 
 fn seeds() -> Range<u64> {

@@ -11,7 +11,8 @@
 //!
 //! The list differs from the group in two cases. A node without any peer cannot tell who is alive, so it soon
 //! lists only itself. And a node that is new or was isolated leaves out the nodes whose departure its peers
-//! know: it may still have their records, or get them from a broadcast cache.
+//! know: it may still have their records, or get them from a broadcast cache. It does not offer those
+//! records to a peer that lacks them.
 
 mod entry;
 mod list;
@@ -29,7 +30,7 @@ use serde::{Deserialize, Serialize};
 use self::list::{Departure, List, Listed};
 use super::catch_up::catch_up_timeout;
 use super::exchange::{BATCH_DELAY, Task};
-use super::records::{Change, MAX_RECORDS, Records, is_no_fresher};
+use super::records::{Change, DEPARTED_TTL, MAX_RECORDS, Records, is_no_fresher};
 use super::suspicion::suspicion_timeout;
 use super::values::Values;
 use super::{GroupServer, MAX_WAITING, Place, RecordState};
@@ -137,7 +138,7 @@ impl Roster {
     }
 
     /// Keeps these nodes from being added to the list, unless they show a higher heartbeat.
-    pub(super) fn on_departed(&mut self, until: Instant, states: Vec<RecordState>) {
+    fn on_departed(&mut self, until: Instant, states: Vec<RecordState>) {
         for state in states.into_iter().take(MAX_RECORDS - self.departed.len()) {
             if !self.has_departed(&state) {
                 self.departed.insert(state.node, (state, until));
@@ -210,7 +211,7 @@ impl Roster {
         }
     }
 
-    fn has_departed(&self, state: &RecordState) -> bool {
+    pub(super) fn has_departed(&self, state: &RecordState) -> bool {
         self.departed.get(&state.node).is_some_and(|(last, _)| is_no_fresher(state, last))
     }
 
@@ -290,6 +291,27 @@ impl GroupServer {
     pub(super) fn on_peer_for_roster(&mut self) {
         if self.roster.as_ref().is_some_and(|roster| roster.standing == Standing::Alone) {
             self.set_standing(Standing::Member);
+        }
+    }
+
+    /// Takes the departures that a peer knows. A higher heartbeat from before this node's isolation proves
+    /// nothing, since it may have been the last. So that node counts as departed until its next heartbeat, and the
+    /// next roll call checks it.
+    pub(super) fn on_departed(&mut self, cx: &ActorContext<'_>, mut states: Vec<RecordState>) {
+        let reconnected_at = self.suspicions.reconnected_at();
+        for departed in &mut states {
+            if let Some(own) = self.records.state_from_before(departed.node, reconnected_at)
+                && own.server == departed.server
+                && own.beat > departed.beat
+                && own.node != cx.me().node
+                && !self.connected.contains_key(&own.node)
+            {
+                departed.beat = own.beat;
+                self.roll_call.on_revival();
+            }
+        }
+        if let Some(roster) = &mut self.roster {
+            roster.on_departed(cx.now() + DEPARTED_TTL, states);
         }
     }
 

@@ -43,7 +43,7 @@ fn known(records: &Records) -> Vec<RecordState> {
 /// Transfers to `to` the changes that it lacks. Returns the number of replies that this takes.
 fn catch_up(now: Instant, from: &Records, to: &mut Records) -> usize {
     for answers in 1.. {
-        let (parts, more) = from.newer(&known(to), true);
+        let (parts, more) = from.newer(&known(to), |_| true);
         for part in parts {
             assert!(!to.apply(now, part).is_behind);
         }
@@ -139,7 +139,7 @@ fn a_server_that_missed_pruned_changes_gets_the_whole_record() {
     // By now, the owner has pruned the tombstone of the leave.
     one.expire(at(700), me);
 
-    let part = &one.newer(&known(&other), true).0[0];
+    let part = &one.newer(&known(&other), |_| true).0[0];
     assert!(part.anew);
     catch_up(at(700), &one, &mut other);
     assert_eq!(other.processes(me, name("a")), [process(1, 8)]);

@@ -127,20 +127,17 @@ fn verdicts_from_an_isolation_are_unconfirmed_but_farewells_and_earlier_ones_are
 }
 
 #[test]
-fn a_challenge_extends_only_an_unconfirmed_verdict() {
-    for is_unconfirmed in [false, true] {
-        let mut own = records(1);
-        let lost = known(&records(2))[0];
-        let later = RecordState { beat: 2, ..lost };
-        own.mark_dead(at(0), &lost);
-        if is_unconfirmed {
-            own.mark_unconfirmed(lost.node);
-        }
+fn a_verdict_that_a_challenge_extends_becomes_unconfirmed() {
+    let mut own = records(1);
+    let lost = known(&records(2))[0];
+    own.mark_dead(at(0), &lost);
+    own.adopt_heartbeat(&lost);
+    assert_eq!(own.dead_among(&[lost]), [lost]);
 
-        own.adopt_heartbeat(&later);
-        own.apply(at(1), RecordPart::empty(later));
-        assert_eq!(own.is_dead(lost.node), is_unconfirmed);
-    }
+    let later = RecordState { beat: 2, ..lost };
+    own.adopt_heartbeat(&later);
+    own.apply(at(1), RecordPart::empty(later));
+    assert_eq!(own.dead_among(&[later]), [unconfirmed(later)]);
 }
 
 #[test]

@@ -4,7 +4,9 @@ use super::super::messages::{MemberMessage, gossip_name};
 use super::super::records::unwitnessed;
 use super::*;
 use crate::interface::{ReachNews, Signal};
-use crate::types::CloseReason;
+use crate::processes::Input;
+use crate::processes::envelope::as_cast;
+use crate::types::{ChannelId, CloseReason};
 
 const PEER: u64 = 5;
 const SUSPECT: u64 = 7;
@@ -17,15 +19,20 @@ fn start() -> (Server, RecordState) {
     connect(&mut server, PEER);
     server.advance(Duration::from_secs(20));
 
-    let mut suspect = records(SUSPECT);
-    let process = process(SUSPECT, 1);
-    suspect.change(at(0), &Change { place: gossip_name(process.node), process, joined: true });
-    suspect.change(at(0), &change("room", process, true));
-    let mut part = suspect.since(process.node, 0).unwrap();
+    let mut part = first_record(SUSPECT);
     part.state.beat = 20;
     let state = part.state;
     gossip(&mut server, part);
     (server, state)
+}
+
+/// The record of a server with one process in a group.
+fn first_record(node: u64) -> RecordPart {
+    let mut own = records(node);
+    let process = process(node, 1);
+    own.change(at(0), &Change { place: gossip_name(process.node), process, joined: true });
+    own.change(at(0), &change("room", process, true));
+    own.since(process.node, 0).unwrap()
 }
 
 fn gossip(server: &mut Server, part: RecordPart) {
@@ -83,4 +90,111 @@ fn the_witness_with_the_highest_heartbeat_corrects_a_verdict_first() {
         time_to_verdict(&mut server)
     });
     assert_eq!(times, [50, 100]);
+}
+
+fn sent(server: &mut Server) -> impl Iterator<Item = bytes::Bytes> {
+    server.take_effects().into_iter().filter_map(|effect| match effect {
+        Effect::Send(send) => Some(send.payload),
+        _ => None,
+    })
+}
+
+/// Whether the server sends the suspect's record to a peer that lacks it.
+fn passes_on_suspect(server: &mut Server) -> bool {
+    let from = NodeId::from_u64(PEER);
+    server.take_effects();
+    server.message(GroupNews::Compare { from, known: vec![], all: true, mutual: false }.write());
+    server.run();
+
+    let parts = sent(server).find_map(|payload| {
+        let GroupNews::Answer { parts, .. } = postcard::from_bytes(as_cast(&payload)?).ok()? else {
+            return None;
+        };
+        Some(parts)
+    });
+    parts.unwrap().iter().any(|part| part.state.node.as_u64() == SUSPECT)
+}
+
+/// A server with the roster on that has just returned from an isolation, and the suspect's state.
+fn reconnect() -> (Server, RecordState) {
+    let (mut server, state) = start();
+    server.signal(Signal::Reach(ReachNews::Roster));
+    server.signal(Signal::NodeDown { instance: instance(PEER), reason: CloseReason::PingTimeout });
+    server.run();
+    server.advance(Duration::from_secs(1));
+    connect(&mut server, PEER);
+    server.message(GroupNews::Record(first_record(PEER)).write());
+    (server, state)
+}
+
+fn departure_before(state: RecordState) -> bytes::Bytes {
+    MemberMessage::Departed(vec![RecordState { beat: state.beat - 1, ..state }]).write()
+}
+
+#[test]
+fn a_heartbeat_from_before_an_isolation_is_withheld_and_prompts_a_roll_call() {
+    for has_departed in [false, true] {
+        let (mut server, state) = reconnect();
+        if has_departed {
+            server.message(departure_before(state));
+        }
+        assert_eq!(passes_on_suspect(&mut server), !has_departed);
+
+        server.advance(Duration::from_secs(20));
+        let has_called = sent(&mut server)
+            .any(|it| matches!(MemberMessage::read(&it), Some(MemberMessage::Present { .. })));
+        assert_eq!(has_called, has_departed);
+    }
+}
+
+#[test]
+fn a_heartbeat_after_an_isolation_refutes_a_departure_in_either_order() {
+    for first in 0..2 {
+        let (mut server, state) = reconnect();
+        let heartbeat = RecordPart::empty(RecordState { beat: state.beat + 1, ..state });
+        let mut messages = [departure_before(state), GroupNews::Record(heartbeat).write()];
+        messages.swap(0, first);
+        messages.into_iter().for_each(|message| server.message(message));
+        assert!(passes_on_suspect(&mut server));
+    }
+}
+
+#[test]
+fn the_verdict_of_a_node_that_was_just_dead_is_verified() {
+    for (known_for, revived_for, is_verified) in
+        [(11, None, true), (11, Some(9), true), (11, Some(11), false), (9, None, false)]
+    {
+        let (mut server, state) = start();
+        server.advance(Duration::from_secs(known_for));
+        let author = first_record(9).state;
+        server.message(GroupNews::Lost(author).write());
+        if let Some(seconds) = revived_for {
+            server.message(
+                GroupNews::Record(RecordPart::empty(RecordState { beat: 2, ..author })).write(),
+            );
+            server.run();
+            server.advance(Duration::from_secs(seconds));
+        }
+
+        let payload = GroupNews::Lost(state).write();
+        server.put(Input::Message { from: author.node, channel: ChannelId::DEFAULT, payload });
+        assert_eq!(time_to_verdict(&mut server) > 0, is_verified, "{known_for}, {revived_for:?}");
+    }
+}
+
+#[test]
+fn a_verdict_among_nodes_that_were_cut_off_together_is_believed() {
+    let (mut server, state) = start();
+    server.advance(Duration::from_secs(11));
+    let author = first_record(9).state;
+    let mut revival = first_record(SUSPECT);
+    revival.state.beat = state.beat + 1;
+    let payload = GroupNews::Lost(revival.state).write();
+    for news in [GroupNews::Lost(author), GroupNews::Lost(state), GroupNews::Record(revival)] {
+        server.message(news.write());
+    }
+    assert!(passes_on_suspect(&mut server));
+
+    server.put(Input::Message { from: author.node, channel: ChannelId::DEFAULT, payload });
+    assert_eq!(time_to_verdict(&mut server), 0);
 }
