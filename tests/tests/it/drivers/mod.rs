@@ -135,6 +135,10 @@ mod blocked_before_idle_pool {
     in_virtual_time!(blocked_before_idle_pool);
 }
 
+mod helper_beside_other_tree {
+    in_virtual_time!(helper_beside_other_tree);
+}
+
 mod linked_helper {
     in_virtual_time!(linked_helper);
 }

@@ -217,6 +217,16 @@ pub(super) fn linked_helper(_: [NodeId; 3], log: &Log) -> Case {
     case(supervisor, true, &["ready", "replied"])
 }
 
+/// Like [`linked_helper`], beside a second tree that has to save. The parent then exits with its helper.
+pub(super) fn helper_beside_other_tree(nodes: [NodeId; 3], log: &Log) -> Case {
+    let cache = Worker::child(log, "cache", vec![], vec![say("saved")]);
+    let other = Supervisor::new(Strategy::OneForOne).child(cache);
+    let mut both = case(other, true, &["ready", "saved", "failed"]);
+    let starters = linked_helper(nodes, log).processes.into_iter();
+    both.processes.extend(starters.map(|(node, _, actor)| (node, "second starter", actor)));
+    both
+}
+
 /// A parent that is stuck without its linked process takes none of the grace period from a sibling that waits for it.
 pub(super) fn stuck_without_helper(_: [NodeId; 3], log: &Log) -> Case {
     let stall = Step::Cast("database".into(), vec![Step::Sleep(HOUR)]);
