@@ -402,7 +402,7 @@ impl Records {
         self.by_node.get(&node).filter(|it| !it.is_dead && it.heartbeat_at < at).map(|it| it.state)
     }
 
-    /// Takes the heartbeat from another server's challenge, which is no sign of life. Gossip with that heartbeat
+    /// Takes the heartbeat from a challenge or a verdict, which is no sign of life. Gossip with that heartbeat
     /// then revives nobody. A verdict becomes unconfirmed, or others would believe it before the node can answer.
     pub(super) fn adopt_heartbeat(&mut self, challenged: &RecordState) {
         if let Some(record) = self.by_node.get_mut(&challenged.node)

@@ -171,10 +171,13 @@ impl RollCall {
         }
     }
 
+    fn has_names_from(&self, node: NodeId) -> bool {
+        self.call.as_ref().is_some_and(|call| call.answered.contains(&node))
+    }
+
     /// The partners in a full mesh: the neighbors that have sent names, or else the next in turn.
     fn partners_in_mesh(&self, mut neighbors: Vec<NodeId>, next: Option<NodeId>) -> Vec<NodeId> {
-        neighbors
-            .retain(|node| self.call.as_ref().is_some_and(|call| call.answered.contains(node)));
+        neighbors.retain(|node| self.has_names_from(*node));
         if neighbors.is_empty() { Vec::from_iter(next) } else { neighbors }
     }
 
@@ -318,9 +321,12 @@ impl GroupServer {
             return self.roll_call.postpone();
         }
 
-        let mut peers = Vec::from_iter(self.connected.keys().copied());
-        peers.retain(|node| self.is_settled(cx.now(), *node));
-        let mut partners = Vec::from_iter(self.neighbors(cx.now()));
+        // A session may count as settled on one side only. Without an answer, that side's call would be void.
+        let is_ready = |node: &NodeId| {
+            self.is_settled(cx.now(), *node) || self.roll_call.has_names_from(*node)
+        };
+        let mut peers = Vec::from_iter(self.connected.keys().copied().filter(is_ready));
+        let mut partners = Vec::from_iter(self.connected_servers().filter(is_ready));
         if self.is_hub(me) {
             partners.retain(|node| self.digests.servers.contains(node));
         } else if !self.is_partial {

@@ -21,15 +21,15 @@
 //!
 //! A server also suspects nodes that were not its neighbors. Such an *indirect* suspicion has three causes:
 //!
-//! - Another server has declared the node dead, but this server knows a newer heartbeat, or has just held
-//!   that server dead itself.
+//! - Another server has declared the node dead, but this server knows a newer heartbeat, or had recently
+//!   declared that server dead.
 //! - An on-demand session with the node has failed. This server may be the one that is cut off, so it
 //!   marks its verdict as [`unconfirmed`], and every other server verifies it with its own suspicion.
 //! - The node was absent from a [roll call](super::roll_call). That verdict is unconfirmed too. The suspect
 //!   gets more time, unless another cause arises.
 //!
 //! A node that is cut off declares its neighbors dead, and reports those deaths when it reconnects. If it had no
-//! peer left, it marks them as unconfirmed. Otherwise its receivers verify them, for the first of these causes.
+//! peer left, it marks them as unconfirmed. Otherwise the first of these causes usually applies.
 //! Nor does a server immediately believe the death of a node to which it is connected.
 
 use alloc::vec::Vec;
@@ -88,6 +88,8 @@ struct Suspicion {
     state: RecordState,
     /// When the timeout begins, which may be after a delay.
     began_at: Instant,
+    /// The extra time from then on, if there is no witness.
+    repair_time: Duration,
     /// Whether any server has challenged the node since the session ended.
     is_challenged: bool,
     /// Whether this server has broadcast a heartbeat since the session ended.
@@ -110,7 +112,7 @@ pub(super) enum Cause {
     LateHeartbeat,
     /// Some node could not reach it on demand.
     Unreachable,
-    /// It was absent from a roll call, or another server has passed on an old or [`unwitnessed`] verdict.
+    /// It was absent from a roll call, or a verdict is old, [`unwitnessed`] or from across a network partition.
     NoWitness,
 }
 
@@ -124,14 +126,6 @@ impl Cause {
             _ => Self::LateHeartbeat,
         }
     }
-
-    /// How long an indirect suspect has to answer its challenge.
-    fn timeout(self, cx: &ActorContext<'_>) -> Duration {
-        match self {
-            Self::NoWitness => suspicion_timeout(cx) + REPAIR_TIME,
-            _ => cx.rtt().overlay(REFUTE_TIMEOUT),
-        }
-    }
 }
 
 impl Suspicion {
@@ -139,12 +133,25 @@ impl Suspicion {
         Self {
             state,
             began_at: now,
+            repair_time: REPAIR_TIME,
             is_challenged: false,
             has_sent_heartbeat: false,
             is_declared_dead: false,
             is_refuted: false,
             is_unconfirmed: matches!(cause, Cause::Unreachable | Cause::NoWitness),
             cause,
+        }
+    }
+
+    /// How long an indirect suspect has to answer a challenge. The time for repairs does not begin anew, because
+    /// old heartbeats and challenges can keep arriving after a partition.
+    fn timeout(&self, cx: &ActorContext<'_>) -> Duration {
+        match self.cause {
+            Cause::NoWitness => {
+                suspicion_timeout(cx)
+                    + self.repair_time.saturating_sub(cx.now().since(self.began_at))
+            }
+            _ => cx.rtt().overlay(REFUTE_TIMEOUT),
         }
     }
 
@@ -191,6 +198,10 @@ impl Suspicions {
 
     pub(super) const fn reconnected_at(&self) -> Instant {
         self.reconnected_at
+    }
+
+    fn has_just_reconnected(&self, now: Instant) -> bool {
+        now.since(self.reconnected_at) <= DETECTION_TIME
     }
 
     /// Marks the verdicts from the time without a peer as unconfirmed, including those that are still to come.
@@ -312,6 +323,19 @@ impl GroupServer {
         delay: Duration,
     ) {
         let Some(state) = self.records.state(node) else { return };
+        let mut suspicion = Suspicion::new(cx.now() + delay, state, cause);
+        // A star with one hub has no tree to repair. But after an outage, other clients need that time to reconnect.
+        let has_one_hub = self.connected.len() == 1 && self.has_only_hubs(cx);
+        if has_one_hub && !self.suspicions.has_just_reconnected(cx.now()) {
+            suspicion.repair_time = Duration::ZERO;
+        }
+        self.begin_suspicion(cx, suspicion);
+    }
+
+    /// Schedules the challenge and the verdict of an indirect suspicion, unless it is needless.
+    fn begin_suspicion(&mut self, cx: &mut ActorContext<'_>, suspicion: Suspicion) {
+        let Suspicion { state, cause, began_at, .. } = suspicion;
+        let node = state.node;
         let is_covered = self.connected.contains_key(&node)
             || self.suspicions.by_node.get(&node).is_some_and(|known| known.covers(cause));
         // An isolated node could not send the challenge, and a server before 0.1.3 would not answer.
@@ -321,11 +345,10 @@ impl GroupServer {
         }
 
         debug!(cx, "node suspected", peer = node, reason = Variant(&cause));
-        self.suspicions.by_node.insert(node, Suspicion::new(cx.now() + delay, state, cause));
-
-        let stagger = stagger(cx, node, self.records.states().count());
-        self.schedule(cx, delay + stagger, Task::LastChallenge(state));
-        self.set_timer(cx, delay + stagger + cause.timeout(cx), Task::SuspicionTimeout(state));
+        let delay = began_at.since(cx.now()) + stagger(cx, node, self.records.states().count());
+        self.schedule(cx, delay, Task::LastChallenge(state));
+        self.set_timer(cx, delay + suspicion.timeout(cx), Task::SuspicionTimeout(state));
+        self.suspicions.by_node.insert(node, suspicion);
     }
 
     /// Restarts the suspicions without a witness that gossip has outdated. Their timeout would delay the verdict.
@@ -334,8 +357,15 @@ impl GroupServer {
             it.cause == Cause::NoWitness && !it.is_refuted && self.records.has_fresher(&it.state)
         });
         for node in Vec::from_iter(outdated.map(|it| it.state.node)) {
-            self.suspicions.by_node.remove(&node);
-            self.suspect_indirectly(cx, node, Cause::NoWitness, Duration::ZERO);
+            if let Some(outdated) = self.suspicions.by_node.remove(&node)
+                && let Some(state) = self.records.state(node)
+            {
+                let renewed = Suspicion::new(outdated.began_at, state, Cause::NoWitness);
+                self.begin_suspicion(
+                    cx,
+                    Suspicion { repair_time: outdated.repair_time, ..renewed },
+                );
+            }
         }
     }
 
@@ -425,9 +455,7 @@ impl GroupServer {
                 suspicion.state = *state;
                 self.records.adopt_heartbeat(state);
                 let stagger = stagger(cx, state.node, self.records.states().count());
-                // The challenge may be an old one from a cache, so the time for repairs does not begin anew.
-                let repair_time = (suspicion.began_at + REPAIR_TIME).since(cx.now());
-                let timeout = stagger + repair_time + suspicion_timeout(cx);
+                let timeout = suspicion.began_at.since(cx.now()) + stagger + suspicion.timeout(cx);
                 self.schedule(cx, timeout, Task::SuspicionTimeout(*state));
             }
         } else if self.records.is_dead(state.node) {
@@ -513,6 +541,10 @@ impl GroupServer {
                 self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
             }
         } else if self.is_from_other_side(cx, &lost) {
+            // If the verdict is true, the node's last broadcast may still arrive, and must not refute it.
+            if !self.suspicions.contains(node) {
+                self.records.adopt_heartbeat(&lost);
+            }
             self.suspect_indirectly(
                 cx,
                 node,
@@ -550,17 +582,18 @@ impl GroupServer {
     }
 
     /// Whether the notice that is being handled may have waited behind a network partition, and is about a node on
-    /// this side that can refute it. A node that catches up was itself cut off, and the client of a star defers
-    /// notices anyway.
+    /// this side that can refute it. Only where neighbors change can that node be unaware of the suspicion.
+    /// A server that was itself isolated believes its peers.
     fn is_from_other_side(&self, cx: &ActorContext<'_>, lost: &RecordState) -> bool {
         let was_cut_off = |node| self.records.was_dead(node, cx.now(), DETECTION_TIME);
-        cx.cast_from.is_some_and(was_cut_off)
+        self.has_neighbor_churn
+            && cx.cast_from.is_some_and(was_cut_off)
             && self.records.has_lived(lost, cx.now(), DETECTION_TIME)
             && !is_farewell(lost)
             && self.records.can_gossip(lost.node)
             && !self.connected.contains_key(&lost.node)
             && self.catch_up.is_none()
-            && !self.has_only_hubs(cx)
+            && !self.suspicions.has_just_reconnected(cx.now())
     }
 
     /// Tells a peer that it was declared dead. The notice may have spread by anti-entropy and never

@@ -262,7 +262,14 @@ fn a_node_that_wakes_from_a_pause_revives_no_dead_neighbor() {
 #[ignore = "long tier"]
 fn the_clients_of_a_star_soon_drop_the_nodes_behind_a_second_partition() {
     let has_faults = true;
-    [10033, 10043].into_iter().for_each(|seed| sweep(seed..seed + 1, has_faults));
+    [10033, 10043, 11038].into_iter().for_each(|seed| sweep(seed..seed + 1, has_faults));
+}
+
+#[test]
+#[ignore = "long tier"]
+fn two_isolated_nodes_that_meet_soon_drop_all_others() {
+    let has_faults = true;
+    sweep(13779..13780, has_faults);
 }
 
 fn seeds() -> Range<u64> {

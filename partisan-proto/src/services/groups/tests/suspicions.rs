@@ -1,6 +1,6 @@
 //! When a server declares a suspect dead, if the servers know different last heartbeats.
 
-use super::super::messages::{MemberMessage, gossip_name};
+use super::super::messages::{MemberMessage, gossip_name, hub_name};
 use super::super::records::unwitnessed;
 use super::*;
 use crate::interface::{ReachNews, Signal};
@@ -44,7 +44,9 @@ fn gossip(server: &mut Server, part: RecordPart) {
 /// The milliseconds until the suspect's process has left its group.
 fn time_to_verdict(server: &mut Server) -> u128 {
     let began = server.now();
-    while ask(server, &GroupCall::Processes(name("room"))) != GroupReply::Processes(vec![]) {
+    while let GroupReply::Processes(members) = ask(server, &GroupCall::Processes(name("room")))
+        && members.contains(&process(SUSPECT, 1))
+    {
         server.advance(STEP);
     }
     server.now().since(began).as_millis()
@@ -61,16 +63,17 @@ fn time_after(seconds: u64, tell: impl Fn(&mut Server, RecordState)) -> u128 {
 }
 
 #[test]
-fn gossip_restarts_a_suspicion_at_once_but_a_challenge_gets_no_new_time_for_repairs() {
+fn a_higher_heartbeat_from_others_restarts_a_suspicion_without_new_time_for_repairs() {
     let by_gossip = |server: &mut Server, state| gossip(server, RecordPart::empty(state));
-    let whole = time_after(1, by_gossip);
-    assert!((5_000..6_000).contains(&whole), "{whole}");
-    assert_eq!(time_after(4, by_gossip), whole);
-
     let by_challenge =
         |server: &mut Server, state| server.message(MemberMessage::Challenge(state).write());
-    assert_eq!(time_after(1, by_challenge), time_after(1, |_, _| {}));
-    assert_eq!(time_after(4, by_challenge), whole - 3_000);
+    let rest = time_after(1, |_, _| {});
+    assert!((4_500..5_500).contains(&rest), "{rest}");
+
+    for restart in [by_gossip, by_challenge] {
+        assert_eq!(time_after(1, restart), rest);
+        assert_eq!(time_after(4, restart), rest - 2_500);
+    }
 }
 
 #[test]
@@ -97,6 +100,10 @@ fn sent(server: &mut Server) -> impl Iterator<Item = bytes::Bytes> {
         Effect::Send(send) => Some(send.payload),
         _ => None,
     })
+}
+
+fn has_sent_names(server: &mut Server) -> bool {
+    sent(server).any(|it| matches!(MemberMessage::read(&it), Some(MemberMessage::Present { .. })))
 }
 
 /// Whether the server sends the suspect's record to a peer that lacks it.
@@ -141,9 +148,7 @@ fn a_heartbeat_from_before_an_isolation_is_withheld_and_prompts_a_roll_call() {
         assert_eq!(passes_on_suspect(&mut server), !has_departed);
 
         server.advance(Duration::from_secs(20));
-        let has_called = sent(&mut server)
-            .any(|it| matches!(MemberMessage::read(&it), Some(MemberMessage::Present { .. })));
-        assert_eq!(has_called, has_departed);
+        assert_eq!(has_sent_names(&mut server), has_departed);
     }
 }
 
@@ -197,4 +202,60 @@ fn a_verdict_among_nodes_that_were_cut_off_together_is_believed() {
 
     server.put(Input::Message { from: author.node, channel: ChannelId::DEFAULT, payload });
     assert_eq!(time_to_verdict(&mut server), 0);
+}
+
+/// Delivers a verdict from a node that the server has declared dead.
+fn send_from_other_side(server: &mut Server, lost: RecordState) {
+    let author = first_record(9).state;
+    server.message(GroupNews::Lost(author).write());
+    let payload = GroupNews::Lost(lost).write();
+    server.put(Input::Message { from: author.node, channel: ChannelId::DEFAULT, payload });
+}
+
+#[test]
+fn a_server_that_was_isolated_believes_the_nodes_that_it_has_declared_dead() {
+    let (mut server, state) = reconnect();
+    server.advance(Duration::from_millis(9_500));
+    send_from_other_side(&mut server, state);
+    assert_eq!(time_to_verdict(&mut server), 0);
+}
+
+#[test]
+fn the_last_heartbeat_of_a_dead_node_does_not_refute_a_verdict_from_the_other_side() {
+    let (mut server, state) = start();
+    server.advance(Duration::from_secs(11));
+    let last = RecordState { beat: state.beat + 1, ..state };
+    send_from_other_side(&mut server, last);
+    server.message(GroupNews::Record(RecordPart::empty(last)).write());
+    assert!((5_000..7_000).contains(&time_to_verdict(&mut server)));
+}
+
+#[test]
+fn the_client_of_one_hub_waits_for_repairs_only_after_an_outage() {
+    let [usual, after_outage] = [start(), reconnect()].map(|(mut server, state)| {
+        let mut hub = records(PEER);
+        let process = process(PEER, 1);
+        for place in [gossip_name(process.node), hub_name(process.node)] {
+            hub.change(at(0), &Change { place, process, joined: true });
+        }
+        hub.renew(at(0), hub_name(process.node), process);
+        server.signal(Signal::Reach(ReachNews::NoMesh));
+        gossip(&mut server, hub.since(process.node, 0).unwrap());
+
+        server.message(GroupNews::Lost(unwitnessed(state)).write());
+        time_to_verdict(&mut server)
+    });
+    assert_eq!(after_outage - usual, 3_000);
+}
+
+#[test]
+fn a_new_peer_that_calls_the_roll_gets_an_answer() {
+    let (mut server, _) = start();
+    connect(&mut server, SUSPECT);
+    let payload = MemberMessage::Present { ticks_left: 15, names: vec![] }.write();
+    let from = NodeId::from_u64(SUSPECT);
+    server.put(Input::Message { from, channel: ChannelId::DEFAULT, payload });
+    server.run();
+    server.advance(Duration::from_secs(1));
+    assert!(has_sent_names(&mut server));
 }
