@@ -61,8 +61,8 @@
 //! neighbor has detected the crash. If no neighbor can report it, for example across a network
 //! partition, they leave within 30 s, because several departures prompt a roll call of the remaining
 //! nodes. A second fault within that time can add a few seconds. When a partition heals, each side learns
-//! the processes of the other. Under HyParView and SCAMP, a node on one side then gets about six seconds to
-//! refute a verdict from the other. That lasts for ten seconds, and also delays a true verdict.
+//! the processes of the other. For the next ten seconds, under HyParView and SCAMP, a node usually gets about
+//! six seconds to refute a verdict from the other side. This also delays a true verdict.
 //!
 //! A roll call takes four seconds, and sends four bytes for each node on each link. Restarts count as
 //! departures, so it recurs during a fast rolling restart.

@@ -51,6 +51,8 @@ struct Record {
     /// When this server learned of the run, or a higher heartbeat last refuted its death.
     alive_since: Instant,
     has_revived: bool,
+    /// What [`Records::can_gossip`] said before a death cleared the changes.
+    could_gossip: bool,
     /// Whether the node was declared dead. Its heartbeat is kept, so that stale gossip cannot
     /// revive it.
     is_dead: bool,
@@ -88,6 +90,7 @@ impl Record {
             proven_beat: 0,
             alive_since: now,
             has_revived: false,
+            could_gossip: false,
             is_dead: false,
             is_unconfirmed: false,
             has_left: false,
@@ -270,8 +273,11 @@ impl Records {
             return Vec::new();
         }
 
+        let can_gossip = self.can_gossip(lost.node);
         let left = self.clear(lost.node);
         if let Some(record) = self.by_node.get_mut(&lost.node) {
+            record.could_gossip =
+                (can_gossip || record.could_gossip) && record.state.server == lost.server;
             record.state = beginning;
             if !core::mem::replace(&mut record.is_dead, true) {
                 record.heartbeat_at = now;
@@ -454,10 +460,11 @@ impl Records {
     /// Whether a node's server has announced that it gossips the values of others, as all do since
     /// 0.1.3.
     pub(super) fn can_gossip(&self, node: NodeId) -> bool {
-        let Some(record) = self.by_node.get(&node) else { return false };
-        record.changes.get(&1).is_some_and(|(first, _)| {
-            first.process == record.state.server.serial && is_gossip_name(&first.place)
-        })
+        let Some(record) = self.by_node.get(&node).filter(|it| !it.is_dead) else { return false };
+        record.could_gossip
+            || record.changes.get(&1).is_some_and(|(first, _)| {
+                first.process == record.state.server.serial && is_gossip_name(&first.place)
+            })
     }
 
     /// Whether the record of a node fits into one message.

@@ -64,11 +64,11 @@ pub(super) struct RollCall {
     last_departure: Option<(NodeId, Instant)>,
     /// How often a call may still be repeated. Only a new cause refills this, or servers would take turns forever.
     repeats_left: u8,
-    /// Whether a node has revived on this hub since the last departure. A client may be the only path to it.
+    /// Whether a node has revived since the last departure. It may have a single path to the others.
     has_revival: bool,
     is_due: bool,
     call: Option<Call>,
-    /// When each node was reported as absent, unless it has departed or been present since.
+    /// When each node was reported as absent, until it departs, is present, or its record arrives.
     reported: OrderedMap<NodeId, Instant>,
     /// When each unanswered probe was sent.
     probes: OrderedMap<NodeId, Instant>,
@@ -97,21 +97,32 @@ impl RollCall {
         self.is_hub = true;
     }
 
-    /// Counts a departure, if the change shows one.
+    /// Handles a departure or the arrival of a record, if the change shows one.
     pub(super) fn on_change(&mut self, now: Instant, change: &Change) {
-        let Change { place, process, joined } = change;
-        if !joined && is_gossip_name(place) {
-            self.reported.remove(&process.node);
-            self.call
-                .iter_mut()
-                .for_each(|call| call.expected.retain(|node| *node != process.node));
-            let previous = self.last_departure.replace((process.node, now));
-            let is_related = |(node, at)| node != process.node && now.since(at) <= DEPARTURE_WINDOW;
-            if core::mem::take(&mut self.has_revival)
-                || (!self.is_hub && previous.is_some_and(is_related))
-            {
-                self.prompt();
-            }
+        if !is_gossip_name(&change.place) {
+            return;
+        }
+
+        let node = change.process.node;
+        let was_reported = self.reported.remove(&node).is_some();
+        if !change.joined {
+            self.on_departure(now, node);
+        } else if was_reported {
+            // Only its heartbeat was known, so it could not be challenged.
+            self.prompt();
+        }
+    }
+
+    fn on_departure(&mut self, now: Instant, node: NodeId) {
+        if let Some(call) = &mut self.call {
+            call.expected.retain(|it| *it != node);
+        }
+        let previous = self.last_departure.replace((node, now));
+        let is_related = |(other, at)| other != node && now.since(at) <= DEPARTURE_WINDOW;
+        if core::mem::take(&mut self.has_revival)
+            || (!self.is_hub && previous.is_some_and(is_related))
+        {
+            self.prompt();
         }
     }
 
@@ -129,10 +140,14 @@ impl RollCall {
     /// Notes that a higher heartbeat has revived a node that is not connected. It may be from before the node's
     /// death, and have been held up by a partition.
     pub(super) const fn on_revival(&mut self) {
-        match self.is_hub {
-            true => self.has_revival = true,
-            false => self.prompt(),
+        self.has_revival = true;
+        if !self.is_hub {
+            self.prompt();
         }
+    }
+
+    pub(super) fn was_absent(&self, node: NodeId) -> bool {
+        self.reported.contains_key(&node)
     }
 
     pub(super) const fn is_due(&self) -> bool {

@@ -21,8 +21,8 @@
 //!
 //! A server also suspects nodes that were not its neighbors. Such an *indirect* suspicion has three causes:
 //!
-//! - Another server has declared the node dead, but this server knows a newer heartbeat, or had recently
-//!   declared that server dead.
+//! - Another server has declared the node dead, but this server knows a newer heartbeat. Under HyParView and
+//!   SCAMP, it is enough that this server had recently declared the other one dead.
 //! - An on-demand session with the node has failed. This server may be the one that is cut off, so it
 //!   marks its verdict as [`unconfirmed`], and every other server verifies it with its own suspicion.
 //! - The node was absent from a [roll call](super::roll_call). That verdict is unconfirmed too. The suspect
@@ -30,7 +30,8 @@
 //!
 //! A node that is cut off declares its neighbors dead, and reports those deaths when it reconnects. If it had no
 //! peer left, it marks them as unconfirmed. Otherwise the first of these causes usually applies.
-//! Nor does a server immediately believe the death of a node to which it is connected.
+//! A node that has just joined or reconnected marks the verdicts of its indirect suspicions as unconfirmed too.
+//! No server immediately believes the death of a node to which it is connected.
 
 use alloc::vec::Vec;
 
@@ -76,6 +77,8 @@ pub(super) struct Suspicions {
     isolated_at: Option<Instant>,
     /// When the last such isolation ended.
     reconnected_at: Instant,
+    /// When the first session opened, after the start or an isolation.
+    joined_at: Instant,
     /// Whether a node that was already declared dead has lost its session since the last refutation.
     is_suspected_by_dead: bool,
     /// Until when a further silent neighbor needs no new heartbeat.
@@ -206,6 +209,7 @@ impl Suspicions {
 
     /// Marks the verdicts from the time without a peer as unconfirmed, including those that are still to come.
     pub(super) fn end_isolation(&mut self, now: Instant, records: &mut Records) {
+        self.joined_at = now;
         if let Some(at) = self.isolated_at.take() {
             self.reconnected_at = now;
             records.mark_recent_unconfirmed(now, now.since(at) + DETECTION_TIME);
@@ -264,9 +268,11 @@ impl GroupServer {
         }
 
         // Another server's death notice may have arrived just before the session ended. It was
-        // deferred only because the node was connected, so it takes effect now.
+        // deferred only because the node was connected, so it takes effect now, unless the overlay has only
+        // replaced a healthy neighbor.
+        let is_replaced = reason == CloseReason::NotWanted && self.has_neighbor_churn;
         let death_notices = self.timers.values().filter_map(|task| match task {
-            Task::AcceptDeath(lost) if lost.node == node => Some(*lost),
+            Task::AcceptDeath(lost) if lost.node == node && !is_replaced => Some(*lost),
             _ => None,
         });
         for lost in death_notices.collect::<Vec<_>>() {
@@ -284,10 +290,7 @@ impl GroupServer {
         };
         // The overlay has replaced a healthy neighbor. A server before 0.1.3 suspects this node
         // even then, so it takes the path below.
-        if reason == CloseReason::NotWanted
-            && self.has_neighbor_churn
-            && self.records.can_gossip(node)
-        {
+        if is_replaced && self.records.can_gossip(node) {
             if settles_at.is_some_and(|at| at <= cx.now()) {
                 self.schedule(cx, RECONNECT_DELAY, Task::RefreshNeighbor);
             }
@@ -324,7 +327,11 @@ impl GroupServer {
     ) {
         let Some(state) = self.records.state(node) else { return };
         let mut suspicion = Suspicion::new(cx.now() + delay, state, cause);
-        // A star with one hub has no tree to repair. But after an outage, other clients need that time to reconnect.
+        // A joining node gets old notices from its neighbors' caches, and cannot tell that they were refuted.
+        suspicion.is_unconfirmed |=
+            cx.now().since(self.suspicions.joined_at) <= suspicion_timeout(cx);
+        // A client with one session has no other path to wait for. But after its own isolation, other clients may
+        // still be reconnecting.
         let has_one_hub = self.connected.len() == 1 && self.has_only_hubs(cx);
         if has_one_hub && !self.suspicions.has_just_reconnected(cx.now()) {
             suspicion.repair_time = Duration::ZERO;
@@ -486,6 +493,11 @@ impl GroupServer {
             _ => None,
         };
         let is_first = suspicion.as_ref().is_none_or(|suspicion| !suspicion.is_declared_dead);
+        // This server may have brought the node's last heartbeat, and have revived it on the others.
+        let may_have_revived = self.has_neighbor_churn
+            && suspicion
+                .as_ref()
+                .is_some_and(|it| matches!(it.cause, Cause::SessionEnded | Cause::LateHeartbeat));
         let cause = match &suspicion {
             Some(Suspicion { cause: Cause::Unreachable, .. }) => Cause::Unreachable,
             Some(Suspicion { is_unconfirmed: true, .. }) => Cause::NoWitness,
@@ -507,7 +519,7 @@ impl GroupServer {
         if !is_confirmed || self.connected.is_empty() {
             self.records.mark_unconfirmed(state.node);
             // A hub may have had its notice from one client, and the others rely on it.
-            if is_first || self.is_hub(cx.me().node) {
+            if is_first || may_have_revived || self.is_hub(cx.me().node) {
                 let notice =
                     if cause == Cause::NoWitness { unwitnessed(state) } else { unconfirmed(state) };
                 self.broadcast(cx, &GroupNews::Lost(notice), Dissemination::Usual);
@@ -542,8 +554,11 @@ impl GroupServer {
             }
         } else if self.is_from_other_side(cx, &lost) {
             // If the verdict is true, the node's last broadcast may still arrive, and must not refute it.
-            if !self.suspicions.contains(node) {
+            // A suspicion with another cause would take the higher heartbeat for gossip, and start again.
+            let known = self.suspicions.by_node.get(&node);
+            if known.is_none_or(|it| it.is_refuted || it.cause == Cause::NoWitness) {
                 self.records.adopt_heartbeat(&lost);
+                self.renew_suspicions(cx);
             }
             self.suspect_indirectly(
                 cx,
@@ -589,6 +604,7 @@ impl GroupServer {
         self.has_neighbor_churn
             && cx.cast_from.is_some_and(was_cut_off)
             && self.records.has_lived(lost, cx.now(), DETECTION_TIME)
+            && !self.roll_call.was_absent(lost.node)
             && !is_farewell(lost)
             && self.records.can_gossip(lost.node)
             && !self.connected.contains_key(&lost.node)

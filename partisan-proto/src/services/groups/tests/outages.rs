@@ -166,6 +166,30 @@ fn a_node_that_departs_during_a_roll_call_is_not_exempt_from_the_next() {
 }
 
 #[test]
+fn an_absent_node_is_called_again_when_its_record_arrives() {
+    let mut call = RollCall::default();
+    for _ in 0..2 {
+        join(&mut call, node(2), vec![], vec![node(4)]);
+        assert_eq!(complete(&mut call, at(0)).1, [node(4)]);
+        for (number, is_due) in [(5, false), (4, true)] {
+            call.on_change(at(0), &Change { joined: true, ..departure(number) });
+            assert_eq!(call.is_due(), is_due);
+        }
+    }
+}
+
+#[test]
+fn one_departure_after_a_revival_prompts_a_roll_call() {
+    let mut call = RollCall::default();
+    call.on_revival();
+    for (seconds, is_due) in [(10, true), (40, false)] {
+        call.begin(vec![]);
+        call.on_change(at(seconds), &departure(seconds));
+        assert_eq!(call.is_due(), is_due);
+    }
+}
+
+#[test]
 fn a_silent_partner_voids_a_roll_call_which_is_repeated_twice() {
     let mut call = RollCall::default();
     call.on_revival();

@@ -14,8 +14,12 @@ const STEP: Duration = Duration::from_millis(50);
 
 /// A server with one peer, and the state in which it knows the suspect.
 fn start() -> (Server, RecordState) {
+    start_with(ReachNews::NeighborsChange)
+}
+
+fn start_with(overlay: ReachNews) -> (Server, RecordState) {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
-    server.signal(Signal::Reach(ReachNews::NeighborsChange));
+    server.signal(Signal::Reach(overlay));
     connect(&mut server, PEER);
     server.advance(Duration::from_secs(20));
 
@@ -222,12 +226,44 @@ fn a_server_that_was_isolated_believes_the_nodes_that_it_has_declared_dead() {
 
 #[test]
 fn the_last_heartbeat_of_a_dead_node_does_not_refute_a_verdict_from_the_other_side() {
-    let (mut server, state) = start();
+    for is_second in [false, true] {
+        let (mut server, state) = start();
+        server.advance(Duration::from_secs(11));
+        let last = RecordState { beat: state.beat + 1, ..state };
+        if is_second {
+            send_from_other_side(&mut server, state);
+        }
+        send_from_other_side(&mut server, last);
+        server.message(GroupNews::Record(RecordPart::empty(last)).write());
+        assert!((5_000..7_000).contains(&time_to_verdict(&mut server)));
+    }
+}
+
+#[test]
+fn a_verdict_from_the_other_side_is_believed_if_neighbors_do_not_change() {
+    let (mut server, state) = start_with(ReachNews::NoMesh);
     server.advance(Duration::from_secs(11));
-    let last = RecordState { beat: state.beat + 1, ..state };
-    send_from_other_side(&mut server, last);
-    server.message(GroupNews::Record(RecordPart::empty(last)).write());
-    assert!((5_000..7_000).contains(&time_to_verdict(&mut server)));
+    send_from_other_side(&mut server, state);
+    assert_eq!(time_to_verdict(&mut server), 0);
+}
+
+#[test]
+fn a_server_that_has_just_joined_confirms_no_outdated_verdict() {
+    for ((mut server, state), is_confirmed) in [(start(), true), (reconnect(), false)] {
+        gossip(&mut server, RecordPart::empty(state));
+        server.advance(Duration::from_secs(1));
+        server.message(GroupNews::Lost(RecordState { beat: state.beat - 1, ..state }).write());
+        server.advance(Duration::from_secs(3));
+
+        let from = NodeId::from_u64(PEER);
+        server.message(
+            GroupNews::Compare { from, known: vec![state], all: false, mutual: false }.write(),
+        );
+        server.run();
+        let notice =
+            if is_confirmed { RecordState { version: 0, ..state } } else { unwitnessed(state) };
+        assert!(sent(&mut server).any(|it| it == GroupNews::Lost(notice).write()));
+    }
 }
 
 #[test]
@@ -258,4 +294,28 @@ fn a_new_peer_that_calls_the_roll_gets_an_answer() {
     server.run();
     server.advance(Duration::from_secs(1));
     assert!(has_sent_names(&mut server));
+}
+
+#[test]
+fn a_neighbor_that_is_replaced_keeps_its_time_to_refute_a_verdict() {
+    let times = [CloseReason::PingTimeout, CloseReason::NotWanted].map(|reason| {
+        let (mut server, state) = start();
+        connect(&mut server, SUSPECT);
+        server.message(GroupNews::Lost(state).write());
+        server.signal(Signal::NodeDown { instance: instance(SUSPECT), reason });
+        time_to_verdict(&mut server)
+    });
+    assert_eq!(times, [0, 1_000]);
+}
+
+#[test]
+fn a_node_that_a_bare_heartbeat_revives_can_still_be_challenged() {
+    let mut own = records(1);
+    let state = first_record(SUSPECT).state;
+    own.apply(at(0), first_record(SUSPECT));
+    own.mark_dead(at(0), &state);
+    assert!(!own.can_gossip(state.node));
+
+    own.apply(at(1), RecordPart::empty(RecordState { beat: state.beat + 1, ..state }));
+    assert!(own.can_gossip(state.node));
 }
