@@ -274,7 +274,7 @@ impl GroupServer {
         self.propagate(cx, left);
 
         if self.records.died_at(&state).is_some() && !self.connected.contains_key(&state.node) {
-            self.roll_call.on_revival();
+            self.roll_call.on_revival(cx.now());
         }
         if let Some(roster) = &mut self.roster {
             roster.on_state(&state);

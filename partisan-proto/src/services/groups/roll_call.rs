@@ -37,6 +37,8 @@ pub(super) const TICK: Duration = Duration::from_millis(250);
 const TICKS: u8 = 16;
 /// Two departures within this time prompt a roll call. It exceeds the time to notice a hang.
 const DEPARTURE_WINDOW: Duration = Duration::from_secs(15);
+/// One departure is enough this soon after a revival, while the overlay heals. On a hub, it is enough at any time.
+const REVIVAL_WINDOW: Duration = Duration::from_secs(60);
 /// How often a node that refutes it is suspected at most. It is absent from every call if it is too many hops away.
 const MIN_SUSPICION_INTERVAL: Duration = Duration::from_secs(60);
 /// A link is congested if a probe takes longer than this.
@@ -64,8 +66,8 @@ pub(super) struct RollCall {
     last_departure: Option<(NodeId, Instant)>,
     /// How often a call may still be repeated. Only a new cause refills this, or servers would take turns forever.
     repeats_left: u8,
-    /// Whether a node has revived since the last departure. It may have a single path to the others.
-    has_revival: bool,
+    /// When a node has revived, until the next departure. It may have a single path to the others.
+    revived_at: Option<Instant>,
     is_due: bool,
     call: Option<Call>,
     /// When each node was reported as absent, until it departs, is present, or its record arrives.
@@ -108,7 +110,7 @@ impl RollCall {
         if !change.joined {
             self.on_departure(now, node);
         } else if was_reported {
-            // Only its heartbeat was known, so it could not be challenged.
+            // Only its heartbeat was known, so it may not have been challenged.
             self.prompt();
         }
     }
@@ -119,7 +121,8 @@ impl RollCall {
         }
         let previous = self.last_departure.replace((node, now));
         let is_related = |(other, at)| other != node && now.since(at) <= DEPARTURE_WINDOW;
-        if core::mem::take(&mut self.has_revival)
+        let is_fragile = |at| self.is_hub || now.since(at) <= REVIVAL_WINDOW;
+        if self.revived_at.take().is_some_and(is_fragile)
             || (!self.is_hub && previous.is_some_and(is_related))
         {
             self.prompt();
@@ -139,15 +142,15 @@ impl RollCall {
 
     /// Notes that a higher heartbeat has revived a node that is not connected. It may be from before the node's
     /// death, and have been held up by a partition.
-    pub(super) const fn on_revival(&mut self) {
-        self.has_revival = true;
+    pub(super) const fn on_revival(&mut self, now: Instant) {
+        self.revived_at = Some(now);
         if !self.is_hub {
             self.prompt();
         }
     }
 
-    pub(super) fn was_absent(&self, node: NodeId) -> bool {
-        self.reported.contains_key(&node)
+    pub(super) fn was_absent(&self, now: Instant, node: NodeId) -> bool {
+        self.reported.get(&node).is_some_and(|at| now.since(*at) < MIN_SUSPICION_INTERVAL)
     }
 
     pub(super) const fn is_due(&self) -> bool {

@@ -22,7 +22,7 @@
 //! A server also suspects nodes that were not its neighbors. Such an *indirect* suspicion has three causes:
 //!
 //! - Another server has declared the node dead, but this server knows a newer heartbeat. Under HyParView and
-//!   SCAMP, it is enough that this server had recently declared the other one dead.
+//!   SCAMP, it is usually enough that this server had recently declared the other one dead.
 //! - An on-demand session with the node has failed. This server may be the one that is cut off, so it
 //!   marks its verdict as [`unconfirmed`], and every other server verifies it with its own suspicion.
 //! - The node was absent from a [roll call](super::roll_call). That verdict is unconfirmed too. The suspect
@@ -493,7 +493,8 @@ impl GroupServer {
             _ => None,
         };
         let is_first = suspicion.as_ref().is_none_or(|suspicion| !suspicion.is_declared_dead);
-        // This server may have brought the node's last heartbeat, and have revived it on the others.
+        // This server may have brought the node's last heartbeat, and have revived it on the others, which then
+        // need a new notice.
         let may_have_revived = self.has_neighbor_churn
             && suspicion
                 .as_ref()
@@ -604,7 +605,8 @@ impl GroupServer {
         self.has_neighbor_churn
             && cx.cast_from.is_some_and(was_cut_off)
             && self.records.has_lived(lost, cx.now(), DETECTION_TIME)
-            && !self.roll_call.was_absent(lost.node)
+            // A node that has missed a roll call is probably not on this side.
+            && !self.roll_call.was_absent(cx.now(), lost.node)
             && !is_farewell(lost)
             && self.records.can_gossip(lost.node)
             && !self.connected.contains_key(&lost.node)

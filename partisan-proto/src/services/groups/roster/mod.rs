@@ -307,7 +307,7 @@ impl GroupServer {
                 && !self.connected.contains_key(&own.node)
             {
                 departed.beat = own.beat;
-                self.roll_call.on_revival();
+                self.roll_call.on_revival(cx.now());
             }
         }
         if let Some(roster) = &mut self.roster {

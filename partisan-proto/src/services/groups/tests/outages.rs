@@ -52,7 +52,7 @@ fn a_hub_calls_the_roll_only_after_it_may_have_lost_its_path_to_another_server()
     let mut call = RollCall::default();
     call.become_hub();
     (5..9).for_each(|client| call.on_change(at(0), &departure(client)));
-    call.on_revival();
+    call.on_revival(at(0));
     assert!(!call.is_due());
 
     call.on_change(at(0), &departure(9));
@@ -74,6 +74,7 @@ fn a_node_that_nobody_names_is_reported_at_most_once_a_minute() {
         join(&mut call, node(2), vec![[0, 0, 0, 3]], vec![node(3), node(4)]);
         assert_eq!(complete(&mut call, at(seconds)), (3, absent));
     }
+    assert_eq!([119, 120].map(|it| call.was_absent(at(it), node(4))), [true, false]);
 }
 
 #[test]
@@ -81,7 +82,7 @@ fn a_roll_call_that_is_late_or_unanswered_reports_nobody() {
     let mut call = RollCall::default();
     assert!(call.can_join(8) && !call.can_join(7));
 
-    call.on_revival();
+    call.on_revival(at(0));
     call.begin(vec![node(4)]);
     assert_eq!(complete(&mut call, at(0)).1, []);
 }
@@ -179,10 +180,10 @@ fn an_absent_node_is_called_again_when_its_record_arrives() {
 }
 
 #[test]
-fn one_departure_after_a_revival_prompts_a_roll_call() {
-    let mut call = RollCall::default();
-    call.on_revival();
-    for (seconds, is_due) in [(10, true), (40, false)] {
+fn one_departure_soon_after_a_revival_prompts_a_roll_call() {
+    for (seconds, is_due) in [(60, true), (61, false)] {
+        let mut call = RollCall::default();
+        call.on_revival(at(0));
         call.begin(vec![]);
         call.on_change(at(seconds), &departure(seconds));
         assert_eq!(call.is_due(), is_due);
@@ -192,7 +193,7 @@ fn one_departure_after_a_revival_prompts_a_roll_call() {
 #[test]
 fn a_silent_partner_voids_a_roll_call_which_is_repeated_twice() {
     let mut call = RollCall::default();
-    call.on_revival();
+    call.on_revival(at(0));
     for is_repeated in [true, true, false, false] {
         join(&mut call, node(3), vec![], vec![node(4)]);
         assert_eq!(complete(&mut call, at(0)).1, []);

@@ -254,6 +254,14 @@ fn a_server_that_has_just_joined_confirms_no_outdated_verdict() {
         server.advance(Duration::from_secs(1));
         server.message(GroupNews::Lost(RecordState { beat: state.beat - 1, ..state }).write());
         server.advance(Duration::from_secs(3));
+        let verdict =
+            GroupNews::Lost(if is_confirmed { state } else { unwitnessed(state) }).write();
+        assert!(
+            server
+                .take_effects()
+                .iter()
+                .any(|effect| matches!(effect, Effect::Broadcast(it) if it.payload == verdict))
+        );
 
         let from = NodeId::from_u64(PEER);
         server.message(
