@@ -513,7 +513,6 @@ impl GroupServer {
         more: bool,
     ) {
         self.probes.on_heard(from);
-        self.roll_call.end_probe(from);
         // Unless the sender learns of these deaths, each of its answers would include the dead
         // nodes again.
         let known: Vec<_> = parts.iter().map(|part| part.state).collect();

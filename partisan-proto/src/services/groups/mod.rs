@@ -138,7 +138,8 @@
 //! # The roll call
 //!
 //! After two departures within 15 s, the nodes hold a *roll call*: they tell each other to whom
-//! they are connected, and suspect each node that nobody names. In a star only the servers do so,
+//! they are connected, and suspect each node that nobody names. They also hold one after a dead node
+//! revives, and at the first departure within a minute of that. In a star only the servers hold one,
 //! after a session between them has ended, or at the first departure after a revival. A roll call
 //! waits while bulk data delays the `default` channel between two participants by more than a second.
 //!

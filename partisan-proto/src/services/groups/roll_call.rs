@@ -19,14 +19,15 @@
 
 use alloc::vec::Vec;
 
-use super::GroupServer;
 use super::exchange::next_in_turn;
 use super::messages::{MemberMessage, is_gossip_name};
 use super::records::{Change, MAX_RECORDS};
 use super::suspicion::Cause;
+use super::{GROUP_SERVER, GroupCall, GroupServer};
 use crate::interface::Server;
 use crate::node::built_in::{BROADCAST_TREE, TreePart};
 use crate::processes::ActorContext;
+use crate::processes::behaviour::ServerRef;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, NodeId, ProcessName, read_whole, write_whole};
 
@@ -37,14 +38,13 @@ pub(super) const TICK: Duration = Duration::from_millis(250);
 const TICKS: u8 = 16;
 /// Two departures within this time prompt a roll call. It exceeds the time to notice a hang.
 const DEPARTURE_WINDOW: Duration = Duration::from_secs(15);
-/// One departure is enough this soon after a revival, while the overlay heals. On a hub, it is enough at any time.
+/// One departure prompts a roll call this soon after a revival, while the overlay heals. A hub has no such limit,
+/// because it holds no call at the revival itself.
 const REVIVAL_WINDOW: Duration = Duration::from_secs(60);
 /// How often a node that refutes it is suspected at most. It is absent from every call if it is too many hops away.
 const MIN_SUSPICION_INTERVAL: Duration = Duration::from_secs(60);
 /// A link is congested if a probe takes longer than this.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// When an unanswered probe counts as lost. Until then no other is sent, because the answers look alike.
-const PROBE_TTL: Duration = Duration::from_secs(60);
 /// Spreads like a name, and says that some link is congested.
 const CONGESTED: ShortId = [0xff; 4];
 /// The bit in the first byte of a name that makes it required.
@@ -66,14 +66,12 @@ pub(super) struct RollCall {
     last_departure: Option<(NodeId, Instant)>,
     /// How often a call may still be repeated. Only a new cause refills this, or servers would take turns forever.
     repeats_left: u8,
-    /// When a node has revived, until the next departure. It may have a single path to the others.
+    /// When a node last revived. It may have a single path to the others. The next departure clears this.
     revived_at: Option<Instant>,
     is_due: bool,
     call: Option<Call>,
     /// When each node was reported as absent, until it departs, is present, or its record arrives.
     reported: OrderedMap<NodeId, Instant>,
-    /// When each unanswered probe was sent.
-    probes: OrderedMap<NodeId, Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -87,6 +85,8 @@ struct Call {
     /// How much of the log each partner has been sent.
     sent: OrderedMap<NodeId, usize>,
     probed: OrderedSet<NodeId>,
+    /// The unanswered probes by the number of their request, each with its partner and when it was sent.
+    probes: OrderedMap<u64, (NodeId, Instant)>,
     /// The peers that were asked early enough to take part, each with the ticks that were left.
     asked: OrderedMap<NodeId, u8>,
     answered: OrderedSet<NodeId>,
@@ -207,18 +207,21 @@ impl RollCall {
         })
     }
 
-    /// Checks the probes before a tick. Returns the partners that need one.
-    pub(super) fn probe(&mut self, now: Instant, partners: &[NodeId]) -> Vec<NodeId> {
-        let Some(call) = &mut self.call else { return Vec::new() };
-        self.probes.retain(|node, at| partners.contains(node) && now.since(*at) < PROBE_TTL);
-        if self.probes.values().any(|at| now.since(*at) >= PROBE_TIMEOUT) {
+    /// Checks the probes before a tick. `ask` probes a new partner, and returns the number of that request.
+    pub(super) fn probe(
+        &mut self,
+        now: Instant,
+        partners: &[NodeId],
+        mut ask: impl FnMut(NodeId) -> u64,
+    ) {
+        let Some(call) = &mut self.call else { return };
+        call.probes.retain(|_, (node, _)| partners.contains(node));
+        if call.probes.values().any(|(_, at)| now.since(*at) >= PROBE_TIMEOUT) {
             call.add([CONGESTED].into_iter());
         }
 
-        let mut due = partners.to_vec();
-        due.retain(|node| call.probed.insert(*node) && !self.probes.contains_key(node));
-        self.probes.extend(due.iter().map(|node| (*node, now)));
-        due
+        let due = partners.iter().copied().filter(|node| call.probed.insert(*node));
+        call.probes.extend(due.map(|node| (ask(node), (node, now))));
     }
 
     /// Checks before a tick that these peers take part. `ask` requests the neighbors of a silent one, and returns
@@ -241,10 +244,11 @@ impl RollCall {
         }
     }
 
-    /// Takes the reply to a request, if that was for the neighbors of a silent peer.
+    /// Takes the reply to a request, if that was a probe or for the neighbors of a silent peer.
     pub(super) fn on_reply(&mut self, request: u64, reply: &[u8]) {
-        if let Some(call) = &mut self.call
-            && let Some(peer) = call.requests.remove(&request)
+        let Some(call) = &mut self.call else { return };
+        call.probes.remove(&request);
+        if let Some(peer) = call.requests.remove(&request)
             && let Ok(TreePart { eager, lazy }) = read_whole(reply)
             // A node that has seen no broadcast lists nobody.
             && eager.len() + lazy.len() > 0
@@ -252,11 +256,6 @@ impl RollCall {
             let neighbors = eager.into_iter().chain(lazy).map(|node| required(short_id(node)));
             call.add(neighbors.chain([reply_of(peer)]));
         }
-    }
-
-    /// Ends the probe of a partner that has answered, or whose session has ended.
-    pub(super) fn end_probe(&mut self, node: NodeId) {
-        self.probes.remove(&node);
     }
 
     /// Names the nodes that this server witnesses. Returns what each partner has not been sent yet.
@@ -353,10 +352,7 @@ impl GroupServer {
             peers.clone_from(&partners);
         }
 
-        // Servers of all releases answer this request.
-        for partner in self.roll_call.probe(cx.now(), &partners) {
-            self.request_records(cx, partner, &[]);
-        }
+        self.roll_call.probe(cx.now(), &partners, |partner| send_probe(cx, partner));
         let is_useful = self.roll_call.needs_neighbors(self.is_hub(me) || self.has_neighbor_churn);
         self.roll_call.expect_names(&peers, |peer| is_useful.then(|| request_neighbors(cx, peer)));
         let witnessed = self.connected.keys().copied().chain([me]);
@@ -370,11 +366,22 @@ impl GroupServer {
     }
 }
 
+/// Probes a server on the lane that carries the names. Servers of all releases reply `NotHere` at once, because
+/// the request names a process of another node.
+///
+/// The requests of a roll call have no timeout, because one that expired in a backlog would start load shedding.
+fn send_probe(cx: &mut ActorContext<'_>, node: NodeId) -> u64 {
+    let group = ProcessName::new(GROUP_SERVER).expect("the constant name is valid");
+    let request =
+        ServerRef::<GroupServer>::write_call(&GroupCall::Leave(group, cx.me())).unwrap_or_default();
+    cx.call(Server::Process(GroupServer::on(node).target().clone()), request, None)
+}
+
 /// Asks a node for the links on which a challenge would travel. It needs no group server to reply.
 fn request_neighbors(cx: &mut ActorContext<'_>, node: NodeId) -> u64 {
     let function = ProcessName::new(BROADCAST_TREE).expect("the constant name is valid");
     let root = write_whole(&node).unwrap_or_default();
-    cx.call(Server::Function(node, function), root, Some(TICK * TICKS.into()))
+    cx.call(Server::Function(node, function), root, None)
 }
 
 const fn short_id(node: NodeId) -> ShortId {

@@ -241,7 +241,6 @@ impl GroupServer {
         reason: CloseReason,
     ) {
         let settles_at = self.connected.remove(&node);
-        self.roll_call.end_probe(node);
         self.on_down_for_digests(cx, node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);

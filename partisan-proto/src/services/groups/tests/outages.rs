@@ -55,10 +55,10 @@ fn a_hub_calls_the_roll_only_after_it_may_have_lost_its_path_to_another_server()
     call.on_revival(at(0));
     assert!(!call.is_due());
 
-    call.on_change(at(0), &departure(9));
+    call.on_change(at(61), &departure(9));
     assert!(call.is_due());
     call.begin(vec![]);
-    call.on_change(at(0), &departure(10));
+    call.on_change(at(61), &departure(10));
     assert!(!call.is_due());
 
     call.on_server_down();
@@ -90,11 +90,12 @@ fn a_roll_call_that_is_late_or_unanswered_reports_nobody() {
 #[test]
 fn a_roll_call_is_repeated_while_a_link_is_congested() {
     let mut call = RollCall::default();
-    for is_congested in [true, false] {
+    // The first reply is late, and the second is lost.
+    for (request, reply, is_congested) in [(1, 0, true), (2, 1, true), (3, 3, false)] {
         join(&mut call, node(2), vec![], vec![node(4)]);
-        assert_eq!(call.probe(at(0), &[node(2)]), [node(2)]);
-        assert_eq!(call.probe(at(is_congested.into()), &[node(2)]), []);
-        call.end_probe(node(2));
+        call.probe(at(0), &[node(2)], |_| request);
+        call.on_reply(reply, &[]);
+        call.probe(at(1), &[node(2)], |_| panic!("one probe is enough"));
 
         assert_eq!(complete(&mut call, at(4)).1.is_empty(), is_congested);
         assert_eq!(call.is_due(), is_congested);
