@@ -218,12 +218,22 @@ pub(super) fn linked_helper(_: [NodeId; 3], log: &Log) -> Case {
 }
 
 /// Like [`linked_helper`], beside a second tree that has to save. The parent then exits with its helper.
-pub(super) fn helper_beside_other_tree(nodes: [NodeId; 3], log: &Log) -> Case {
-    let cache = Worker::child(log, "cache", vec![], vec![say("saved")]);
-    let other = Supervisor::new(Strategy::OneForOne).child(cache);
-    let mut both = case(other, true, &["ready", "saved", "failed"]);
-    let starters = linked_helper(nodes, log).processes.into_iter();
-    both.processes.extend(starters.map(|(node, _, actor)| (node, "second starter", actor)));
+pub(super) fn helper_beside_other_tree(_: [NodeId; 3], log: &Log) -> Case {
+    let pause = || Step::Sleep(20 * MOMENT);
+    let save = vec![pause(), Step::Call("database".into())];
+    let first = Supervisor::new(Strategy::OneForOne)
+        .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
+        .child(Worker::child(log, "store", vec![pause(), say("ready")], save));
+    let second = Supervisor::new(Strategy::OneForOne).child(Worker::child(
+        log,
+        "cache",
+        vec![],
+        vec![say("saved")],
+    ));
+
+    let mut both = case(first, true, &["ready", "saved", "failed"]);
+    let starters = case(second, true, &[]).processes.into_iter();
+    both.processes.extend(starters.map(|(node, _, actor)| (node, "second", actor)));
     both
 }
 
