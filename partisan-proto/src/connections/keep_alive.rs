@@ -63,10 +63,6 @@ const DIALED: u8 = 1;
 const SUSPECTED: u8 = 2;
 /// The peer's last ping on a lane came too soon to be its first, so it has missed a pong.
 const PING_REPEATED: u8 = 4;
-/// The last ping has no pong yet. Other frames do not show that the peer hears this node.
-const AWAITS_PONG: u8 = 8;
-/// A ping was sent while an earlier one had no pong.
-const MISSED_PONG: u8 = 16;
 
 /// How soon a silent connection is pinged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,12 +143,6 @@ impl KeepAlive {
     /// Whether silence caused a ping, and nothing has arrived since.
     pub(super) const fn is_unanswered(&self) -> bool {
         self.attempts > 0
-    }
-
-    /// Whether the peer owes a pong for more than one ping, or for longer than `timeout`.
-    pub(super) fn is_overdue(&self, now: Instant, timeout: Duration) -> bool {
-        self.flags & MISSED_PONG != 0
-            || (self.flags & AWAITS_PONG != 0 && now.since(self.pinged) > timeout)
     }
 
     pub(super) const fn is_suspected(&self) -> bool {
@@ -309,17 +299,13 @@ impl KeepAlive {
             None => 1,
         };
         self.pinged = now;
-        self.flags |= if self.flags & AWAITS_PONG == 0 { AWAITS_PONG } else { MISSED_PONG };
         self.last_ping as u64
     }
 
-    pub(super) fn pong(&mut self, now: Instant, id: u64) -> PongMatch {
+    pub(super) fn pong(&self, now: Instant, id: u64) -> PongMatch {
         match id {
             0 => PongMatch::Unsolicited,
-            _ if id == u64::from(self.last_ping) => {
-                self.flags &= !(AWAITS_PONG | MISSED_PONG);
-                PongMatch::RoundTrip(now.since(self.pinged))
-            }
+            _ if id == u64::from(self.last_ping) => PongMatch::RoundTrip(now.since(self.pinged)),
             _ if id < u64::from(self.last_ping) => PongMatch::Late,
             _ => PongMatch::Unsolicited,
         }
@@ -351,19 +337,6 @@ mod tests {
         let mut keep_alive = KeepAlive::new(Instant::ZERO, true, Watch::Close);
         assert_eq!(keep_alive.measure(Instant::ZERO), 1);
         (keep_alive, config)
-    }
-
-    #[test]
-    fn a_pong_is_overdue_after_a_timeout_or_a_second_ping_whatever_else_arrives() {
-        let (mut keep_alive, _) = dialed();
-        let timeout = Duration::from_secs(1);
-        keep_alive.on_received(at(1));
-        assert_eq!([1, 2].map(|it| keep_alive.is_overdue(at(it), timeout)), [false, true]);
-
-        let ping = keep_alive.measure(at(2));
-        assert!(keep_alive.is_overdue(at(2), timeout));
-        keep_alive.pong(at(3), ping);
-        assert!(!keep_alive.is_overdue(at(9), timeout));
     }
 
     #[test]
