@@ -43,6 +43,8 @@ pub(crate) struct Declaration {
     pub(crate) is_publication: fn(&[u8]) -> bool,
     /// A cheaper `is_publication`, for a message that the service's own server has sent.
     pub(crate) is_own_publication: fn(&[u8]) -> bool,
+    /// Whether a payload answers a flooded broadcast. Relays prefer the reverse path of its target's newest broadcast.
+    pub(crate) is_flood_answer: fn(&[u8]) -> bool,
     /// Recognizes the timers that the service sets inside application processes. They count toward
     /// no limit.
     pub(crate) is_internal_timer: fn(&[u8]) -> bool,
@@ -74,6 +76,7 @@ impl Declaration {
             is_application_message: |_| false,
             is_publication: |_| false,
             is_own_publication: |_| false,
+            is_flood_answer: |_| false,
             is_internal_timer: |_| false,
             eviction_reason: None,
             hands_over: false,
@@ -166,6 +169,11 @@ pub(crate) fn on_demand_handlers() -> impl Iterator<Item = &'static str> {
 #[inline]
 pub(crate) fn is_publication(payload: &[u8]) -> bool {
     DECLARATIONS.iter().any(|service| (service.is_publication)(payload))
+}
+
+#[inline]
+pub(crate) fn is_flood_answer(payload: &[u8]) -> bool {
+    DECLARATIONS.iter().any(|service| (service.is_flood_answer)(payload))
 }
 
 /// The server name of the service that recognizes this payload as one of its own publications.

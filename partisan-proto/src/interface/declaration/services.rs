@@ -10,11 +10,14 @@ pub(super) const DECLARATIONS: &[Declaration] =
 pub(crate) mod topics {
     use super::{Declaration, ServerName};
     use crate::interface::marked::Mark;
+    use crate::types::ProcessId;
 
     /// The name under which each node runs its [`TopicServer`](crate::processes::topics::TopicServer).
     pub const TOPIC_SERVER: &str = "partisan-topics";
     /// Marks a message between topic servers.
     pub(crate) const SERVER_MARK: Mark = Mark::new(*b"tn");
+    /// The variant of such a message that answers a round.
+    pub(crate) const REPORT: u8 = 9;
     /// Marks an event for a subscriber.
     pub(crate) const EVENT_MARK: Mark = Mark::new(*b"te");
     /// The first byte of a publication's record. No other message for a forwarder begins with it.
@@ -26,8 +29,14 @@ pub(crate) mod topics {
         is_control_message: is_server_message,
         is_publication,
         is_own_publication: is_record,
+        is_flood_answer: is_search_answer,
         ..Declaration::new(ServerName::Exact(TOPIC_SERVER))
     };
+
+    /// Whether a message answers the first round of a server, which is flooded.
+    fn is_search_answer(payload: &[u8]) -> bool {
+        matches!(SERVER_MARK.split::<(u8, ProcessId, u64)>(payload), Some(((REPORT, _, 1), _)))
+    }
 
     /// Whether an arbitrary message begins with a publication: a record that holds a marked event.
     #[inline]

@@ -31,7 +31,8 @@ struct Entry {
     /// The last flood for this node that passed through here since `via` was set.
     last_flood: Option<RelayId>,
     /// The node's newest broadcast, and the neighbor that forwarded it. That neighbor is only a
-    /// fallback for `via`, because a path that mixes both kinds of hop may contain a loop.
+    /// fallback for `via`, because a path that mixes both kinds of hop may contain a loop. Only the
+    /// answers to a flooded broadcast prefer it.
     broadcast: (Incarnation, u64),
     broadcast_via: Option<NodeId>,
     incarnation: Incarnation,

@@ -8,7 +8,10 @@
 //! 2. It uses the next hop that the membership manager provides
 //!    ([`Manager::next_hop`](crate::Manager::next_hop)).
 //! 3. It uses the reverse path of the target's newest message. Sequence numbers never decrease
-//!    along such a path, so it is loop-free (as in DSDV, Perkins and Bhagwat 1994).
+//!    along such a path, so it is loop-free (as in DSDV, Perkins and Bhagwat 1994). The fallback is
+//!    the reverse path of the newest broadcast of the target's services. An answer to a flooded
+//!    broadcast prefers that path, because the other may be old and lead through a node that hangs. A mix
+//!    of both paths can loop, as through a relay before 0.1.9, and is then invalidated.
 //! 4. It floods the message to all neighbors except the previous hop. The target sends a `Found`
 //!    notice back along the path of the first copy, and later messages use only that path. In a
 //!    full mesh all nodes have a copy after one hop, so each forwards it to only three.
@@ -71,7 +74,7 @@ use core::mem;
 
 use bytes::Bytes;
 
-use crate::interface::declaration::is_publication;
+use crate::interface::declaration::{is_flood_answer, is_publication};
 use crate::interface::{Action, Change, Context, Delivery, Lane, Notification, Parcel, Transport};
 use crate::types::{ChannelId, CommandError, Duration, Instance, Instant, NodeId};
 use crate::wire::{
@@ -361,8 +364,11 @@ impl Relay {
         let is_unvisited = |hop: &NodeId| !visited.contains(&Some(*hop));
         let from_manager = transport.next_hop(target).filter(is_unvisited);
 
+        let mut learned = [self.known.next_hop(target), self.known.broadcast_next_hop(target)];
+        if is_flood_answer(&transit.payload) {
+            learned.reverse();
+        }
         // Flooded messages ignore learned paths, because a flood must replace a path that is stale.
-        let learned = [self.known.next_hop(target), self.known.broadcast_next_hop(target)];
         let mut learned = learned.into_iter().flatten().filter(|_| !flooded);
         from_manager
             .or_else(|| learned.find(|hop| cx.neighbors.contains(*hop)).filter(is_unvisited))

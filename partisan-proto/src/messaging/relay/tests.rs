@@ -697,3 +697,28 @@ fn equal_states_have_equal_fingerprints() {
     other.send(0, 2, "1").unwrap();
     assert_eq!(fingerprint(&one), fingerprint(&other));
 }
+
+#[test]
+fn only_an_answer_to_a_flooded_broadcast_prefers_its_path() {
+    use crate::interface::declaration::services::topics::{REPORT, SERVER_MARK};
+
+    for (variant, round, hop) in [(REPORT - 1, 1_u64, 1), (REPORT, 2, 1), (REPORT, 1, 3)] {
+        let mut world = World::new(4, &ring(4));
+        let origin = Instance { node: id(2), incarnation: Incarnation(1) };
+        let broadcast = crate::types::MessageId { origin, sequence: 1 };
+        let server = crate::ProcessId {
+            node: id(2),
+            birth: Incarnation(1),
+            serial: crate::types::Serial(1),
+        };
+        let payload = SERVER_MARK.write(&(variant, server, round));
+        let message = Parcel { payload, ..parcel(id(2), "") };
+
+        world.step(0, |relay, cx, transport| {
+            relay.known.learn(id(2), id(1), bounds(cx));
+            relay.known.record_broadcast(broadcast, id(3), bounds(cx));
+            relay.send(cx, transport, message).unwrap();
+        });
+        assert_eq!(world.net.next_frame().map(|frame| frame.to), Some(hop));
+    }
+}

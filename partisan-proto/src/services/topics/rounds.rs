@@ -282,6 +282,9 @@ mod tests {
             ("place", ServerMessage::SyncAt(link, batch, Details::default(), address).write()),
         ];
         assert_golden(GOLDEN, &payloads);
+
+        let to_search = ServerMessage::Report(Report { to: from, round: 1, answers: Vec::new() });
+        assert!(crate::interface::declaration::is_flood_answer(&to_search.write()));
     }
 
     const GOLDEN: &str = "\
