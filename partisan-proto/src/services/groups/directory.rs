@@ -90,6 +90,11 @@ impl Directory {
         self.monitor.is_some()
     }
 
+    /// Whether the server `me` has asked to enlist, and has never had a list of servers.
+    pub(in crate::services) fn is_loading(&self, me: ProcessId) -> bool {
+        self.is_enlisted() && !self.contains(me)
+    }
+
     pub(in crate::services) fn contains(&self, server: ProcessId) -> bool {
         self.servers.contains(&server)
     }

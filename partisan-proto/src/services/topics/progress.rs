@@ -13,7 +13,7 @@ use super::dialing::Dial;
 use super::{CopyWay, WhenFull};
 use crate::types::ordered::OrderedMap;
 use crate::types::rtt::Rtt;
-use crate::types::{ConnectionId, Duration, Instant};
+use crate::types::{CloseReason, ConnectionId, Duration, Instant};
 
 /// How long publications and subscriptions wait for a node that makes no progress. They wait longer
 /// if the round trip exceeds 25 ms.
@@ -52,6 +52,8 @@ pub(super) struct Progress {
     is_probing: bool,
     /// When its session ended, if it has not been heard since.
     disconnected_at: Option<Instant>,
+    /// Whether that session was merely no longer wanted, which says nothing about the node's health.
+    was_dropped: bool,
     pub(super) dial: Dial,
     /// When a copy last gave up its wait for a dial.
     slow_dial_at: Option<Instant>,
@@ -97,8 +99,9 @@ impl Progress {
 
     /// Records that the session has ended. The probe is left to the first copy that needs it,
     /// because a probe for a dead node floods the cluster.
-    pub(super) const fn on_disconnected(&mut self, now: Instant) {
+    pub(super) const fn on_disconnected(&mut self, now: Instant, reason: CloseReason) {
         self.disconnected_at = Some(now);
+        self.was_dropped = matches!(reason, CloseReason::NotWanted);
     }
 
     pub(super) fn can_dial(&self) -> bool {
@@ -172,6 +175,7 @@ impl Progress {
             _ if self.stalls.values().any(|stall| stall.polls >= max_stalled_polls(rtt)) => {
                 Duration::ZERO
             }
+            _ if self.was_dropped => NODE_PATIENCE,
             _ => RELAY_TIMEOUT,
         };
         if self.silence(now) < rtt.scale(timeout) { CopyWay::Later } else { CopyWay::PassedOver }
@@ -211,4 +215,24 @@ impl Progress {
 /// The stall timeout, in polls. It covers a dial, because the server cannot see one.
 fn max_stalled_polls(rtt: Rtt) -> usize {
     (rtt.dial(NODE_PATIENCE).as_millis() / POLL_INTERVAL.as_millis()) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_the_overlay_has_dropped_gets_more_time_than_one_whose_session_broke() {
+        for (reason, timeout) in
+            [(CloseReason::Broken, RELAY_TIMEOUT), (CloseReason::NotWanted, NODE_PATIENCE)]
+        {
+            let mut progress = Progress::default();
+            progress.on_disconnected(Instant::ZERO, reason);
+
+            let ways = [Duration::ZERO, timeout - POLL_INTERVAL, timeout].map(|after| {
+                progress.relay(Instant::ZERO + after, Rtt::default(), Some(WhenFull::Miss))
+            });
+            assert_eq!(ways, [CopyWay::Later, CopyWay::Later, CopyWay::PassedOver]);
+        }
+    }
 }

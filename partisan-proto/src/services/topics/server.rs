@@ -88,6 +88,9 @@ pub struct TopicServer {
     tick: Option<u64>,
     /// The number of the fast timer, while it is set.
     fast_tick: Option<u64>,
+    /// The sum of the fast timer's intervals. Unlike the clock, it omits the time that this server
+    /// was too busy to read its mailbox.
+    time_waited: Duration,
 }
 
 impl TopicServer {
@@ -300,6 +303,7 @@ impl TopicServer {
     /// Sends the protocol messages and retries that are due, and advances the sweep and the queued
     /// publications.
     fn on_fast_tick(&mut self, cx: &mut ActorContext<'_>) {
+        self.time_waited += FAST_TICK;
         if self.rounds.has_newcomers {
             self.release_held(cx.now());
         }
@@ -368,7 +372,14 @@ impl TopicServer {
                 Search::Sent { .. } => false,
             };
         let discovery = &self.discovery;
+        let is_catching_up = elapsed < cx.rtt().scale(CATCH_UP_TIMEOUT);
+        // The answers to the search may be late or lost. Only the directory tells which are missing.
+        let is_loading = !self.is_ready
+            && is_catching_up
+            && self.is_in_first_wait()
+            && discovery.directory.is_loading(cx.me());
         let may_find_more = is_joining
+            || is_loading
             || discovery.is_awaited(cx.now(), cx.rtt())
             || (self.search.is_awaited(cx.now(), cx.rtt()) && !discovery.is_alone());
 
@@ -381,16 +392,7 @@ impl TopicServer {
             self.subscriptions.on_confirmed(cx, confirmed.unwrap_or(u64::MAX));
         }
 
-        let is_awaited = |(server, peer): (&ProcessId, &Peer)| {
-            // Unless the peer is on hold, an exchange with it is in flight or about to begin.
-            let is_next = !peer.is_held();
-            let is_asked = self.rounds.has_newcomers || peer.round_state.is_asked() || is_next;
-            !peer.is_known
-                && !peer.is_late(cx.now(), cx.rtt())
-                && (is_asked || discovery.is_connected(server.node))
-        };
-        let is_ready = elapsed >= cx.rtt().scale(CATCH_UP_TIMEOUT)
-            || !(may_find_more || self.peers.iter().any(is_awaited));
+        let is_ready = !is_catching_up || !(may_find_more || self.awaits_interests(cx.now()));
 
         let was_ready = core::mem::replace(&mut self.is_ready, is_ready);
         if is_ready && !was_ready {
@@ -406,6 +408,24 @@ impl TopicServer {
         }
 
         self.set_timers(cx);
+    }
+
+    /// Whether this server has searched, and has waited less than [`NODE_PATIENCE`] since its start. Until then
+    /// publications skip no peer, because its answer may be in the mailbox.
+    fn is_in_first_wait(&self) -> bool {
+        matches!(self.search, Search::Sent { .. })
+            && self.time_waited < self.rtt.scale(NODE_PATIENCE)
+    }
+
+    /// Whether publications wait for the interests of a known server.
+    fn awaits_interests(&self, now: Instant) -> bool {
+        self.peers.iter().any(|(server, peer)| {
+            // Unless the peer is on hold, an exchange with it is in flight or about to begin.
+            let is_next = !peer.is_held();
+            let is_asked = self.rounds.has_newcomers || peer.round_state.is_asked() || is_next;
+            let is_skipped = !self.is_in_first_wait() && peer.is_late(now, self.rtt);
+            !peer.is_known && !is_skipped && (is_asked || self.discovery.is_connected(server.node))
+        })
     }
 
     /// Sets each timer only if something depends on it, so that an idle server never wakes.

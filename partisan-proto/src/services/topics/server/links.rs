@@ -353,7 +353,7 @@ impl TopicServer {
         {
             peer.progress.dial = Dial::Failed(now);
             if self.audiences.digest(*server) != 0 {
-                peer.progress.on_disconnected(now);
+                peer.progress.on_disconnected(now, CloseReason::Broken);
                 peer.on_route_changed();
             }
         }
@@ -568,7 +568,7 @@ impl TopicServer {
         });
         for (server, peer) in self.peers.range_mut(processes_of(node)) {
             if self.audiences.digest(*server) != 0 {
-                peer.progress.on_disconnected(cx.now());
+                peer.progress.on_disconnected(cx.now(), reason);
                 peer.on_route_changed();
             }
         }
