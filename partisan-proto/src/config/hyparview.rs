@@ -57,7 +57,8 @@ pub struct HyParViewConfig {
     #[serde(with = "duration_text")]
     pub answer_timeout: Duration,
     /// How long the node keeps the session with a former neighbor, so that messages in transit
-    /// arrive. It is extended while one of them has a backlog of broadcasts for the other. Default 1 s.
+    /// arrive. It is extended while one of them has a backlog of broadcasts for the other. Keep it above
+    /// two round trips and 100 ms, so that the node notices if that peer is unreachable. Default 1 s.
     #[serde(with = "duration_text")]
     pub draining: Duration,
     /// The minimum interval between two evictions from a full active view. A node evicts a neighbor

@@ -63,6 +63,10 @@ const DIALED: u8 = 1;
 const SUSPECTED: u8 = 2;
 /// The peer's last ping on a lane came too soon to be its first, so it has missed a pong.
 const PING_REPEATED: u8 = 4;
+/// The last ping has no pong yet. Other frames do not show that the peer hears this node.
+const AWAITS_PONG: u8 = 8;
+/// A ping was sent while one from an earlier instant had no pong.
+const MISSED_PONG: u8 = 16;
 
 /// How soon a silent connection is pinged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,6 +147,12 @@ impl KeepAlive {
     /// Whether silence caused a ping, and nothing has arrived since.
     pub(super) const fn is_unanswered(&self) -> bool {
         self.attempts > 0
+    }
+
+    /// Whether the peer owes a pong for more than one ping, or for longer than `timeout`.
+    pub(super) fn is_overdue(&self, now: Instant, timeout: Duration) -> bool {
+        self.flags & MISSED_PONG != 0
+            || (self.flags & AWAITS_PONG != 0 && now.since(self.pinged) > timeout)
     }
 
     pub(super) const fn is_suspected(&self) -> bool {
@@ -293,19 +303,26 @@ impl KeepAlive {
 
     /// Allocates the sequence number of a ping that only measures the round-trip time. A missing
     /// pong does not count as a failed attempt.
-    pub(super) const fn measure(&mut self, now: Instant) -> u64 {
+    pub(super) fn measure(&mut self, now: Instant) -> u64 {
         self.last_ping = match self.last_ping.checked_add(1) {
             Some(next) => next,
             None => 1,
         };
+        if self.flags & AWAITS_PONG != 0 && now > self.pinged {
+            self.flags |= MISSED_PONG;
+        }
+        self.flags |= AWAITS_PONG;
         self.pinged = now;
         self.last_ping as u64
     }
 
-    pub(super) fn pong(&self, now: Instant, id: u64) -> PongMatch {
+    pub(super) fn pong(&mut self, now: Instant, id: u64) -> PongMatch {
         match id {
             0 => PongMatch::Unsolicited,
-            _ if id == u64::from(self.last_ping) => PongMatch::RoundTrip(now.since(self.pinged)),
+            _ if id == u64::from(self.last_ping) => {
+                self.flags &= !(AWAITS_PONG | MISSED_PONG);
+                PongMatch::RoundTrip(now.since(self.pinged))
+            }
             _ if id < u64::from(self.last_ping) => PongMatch::Late,
             _ => PongMatch::Unsolicited,
         }
@@ -337,6 +354,21 @@ mod tests {
         let mut keep_alive = KeepAlive::new(Instant::ZERO, true, Watch::Close);
         assert_eq!(keep_alive.measure(Instant::ZERO), 1);
         (keep_alive, config)
+    }
+
+    #[test]
+    fn a_pong_is_overdue_after_a_timeout_or_a_second_ping_whatever_else_arrives() {
+        let (mut keep_alive, _) = dialed();
+        let timeout = Duration::from_secs(1);
+        // Two pings at the same instant count as one.
+        keep_alive.measure(at(0));
+        keep_alive.on_received(at(1));
+        assert_eq!([1, 2].map(|it| keep_alive.is_overdue(at(it), timeout)), [false, true]);
+
+        let ping = keep_alive.measure(at(2));
+        assert!(keep_alive.is_overdue(at(2), timeout));
+        keep_alive.pong(at(3), ping);
+        assert!(!keep_alive.is_overdue(at(9), timeout));
     }
 
     #[test]

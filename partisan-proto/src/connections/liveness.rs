@@ -13,6 +13,7 @@ use super::peers::Peers;
 use super::session::Session;
 use super::table::Table;
 use crate::interface::{Context, Notification, Step, Timer};
+use crate::types::rtt::Rtt;
 use crate::types::{CloseReason, ConnectionId, Duration, Incarnation, Instance, Instant, NodeId};
 use crate::wire::{ControlMessage, Frame};
 
@@ -21,6 +22,8 @@ const MAX_SESSIONS_TO_WATCH_ALL: usize = 8;
 /// With more sessions, it closely watches this many peers in each direction on the ring of
 /// identifiers.
 const WATCHED_PER_SIDE: usize = 2;
+/// How long the pong to a measurement may take on a fast network.
+const MIN_PONG_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A connection that is part of a session.
 #[derive(Debug)]
@@ -90,7 +93,12 @@ impl OpenConnection {
         }
     }
 
-    pub(super) fn on_pong(&self, cx: &mut Context<'_>, id: ConnectionId, ping: u64) -> PongMatch {
+    pub(super) fn on_pong(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: ConnectionId,
+        ping: u64,
+    ) -> PongMatch {
         let pong = self.keep_alive.pong(cx.now, ping);
         if let PongMatch::RoundTrip(_) = pong {
             // The pong has arrived, so replace the ping timeout with the idle timeout.
@@ -281,6 +289,17 @@ fn check_soon(cx: &mut Context<'_>, table: &mut Table, node: NodeId) {
     {
         let soon = open.keep_alive.idle_deadline(config).max(cx.now);
         cx.timers.set(Timer::KeepAlive(id), soon);
+    }
+}
+
+/// Reports a peer as silent if it owes a pong when the manager releases it. No keep-alive would notice that later.
+pub(super) fn check_before_release(cx: &mut Context<'_>, table: &Table, rtt: Rtt, node: NodeId) {
+    if let Some(id) = cx.routes.control_connection(node)
+        && let Some(OpenConnection { keep_alive, .. }) = table.open(id)
+        && keep_alive.is_overdue(cx.now, rtt.exchange(MIN_PONG_TIMEOUT))
+        && !keep_alive.is_suspected()
+    {
+        cx.on_demand(Step::Silent(node));
     }
 }
 

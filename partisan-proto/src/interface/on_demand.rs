@@ -38,8 +38,10 @@ pub(crate) enum Step {
     /// A lane of this channel has opened, or is no longer awaited. The membership channel stands
     /// for the session.
     WaitEnded(NodeId, ChannelId),
-    /// A neighbor has missed a keep-alive ping.
+    /// A neighbor has missed a ping.
     Silent(NodeId),
+    /// The manager has told a neighbor that it is dropped, and will soon release its session.
+    Dropped(NodeId),
 
     // From the manager.
     /// The manager found a better peer, and drops this one unless something else needs the session.

@@ -349,7 +349,7 @@ pub enum ReachNews {
     StarServer(NodeId),
     /// The setting `processes.max_topics`, if it is raised. Sent once, like `NeighborsChange`.
     MaxTopics(usize),
-    /// Under a partial view, this neighbor has missed a keep-alive ping.
+    /// Under a partial view, this neighbor has missed a ping. It may just have been dropped.
     Silent(NodeId),
 }
 

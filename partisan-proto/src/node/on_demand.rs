@@ -260,6 +260,7 @@ impl Parts<'_> {
                     parts.deliveries.on_change(cx, transport, &down);
                 }
             }
+            Step::Dropped(node) => self.on_dropped(cx, *node),
             Step::Silent(node) => self.on_silent(cx, *node),
             // The session stays open, so only the users of the overlay see a disconnect.
             Step::Released(peer) => {

@@ -285,6 +285,14 @@ impl Parts<'_> {
         }
     }
 
+    /// Pings a dropped neighbor. If a network partition hides the drop from it, it will declare this node dead,
+    /// so the services must know of its silence.
+    pub(super) fn on_dropped(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        if self.optional.get_mut().is_some_and(|it| it.processes.services().next().is_some()) {
+            cx.change(Change::Measure { node });
+        }
+    }
+
     fn on_flow(&mut self, cx: &mut Context<'_>, node: NodeId, message: FlowMessage) {
         match self.transport.connections.on_flow(cx, node, message) {
             Some(FlowChange::Resumed) => {

@@ -13,7 +13,7 @@ use super::contacts::Contacts;
 use super::dial::Backoff;
 use super::handshake::{Handshake, claims};
 use super::keep_alive::PongMatch;
-use super::liveness::OpenConnection;
+use super::liveness::{OpenConnection, check_before_release};
 use super::manager_check::ManagerCheck;
 use super::on_demand::{Demands, SessionLimit, Usage};
 use super::peers::Peers;
@@ -113,7 +113,7 @@ impl Engine {
     }
 
     pub(crate) fn on_pong(&mut self, cx: &mut Context<'_>, id: ConnectionId, ping: u64) {
-        let Some(open) = self.table.open(id) else { return };
+        let Some(open) = self.table.open_mut(id) else { return };
         let slot = open.slot();
         match open.on_pong(cx, id, ping) {
             PongMatch::RoundTrip(span) if slot.is_membership() => {
@@ -298,6 +298,9 @@ impl Engine {
             return;
         };
         let is_connected = peer.session().is_some();
+        if reason == CloseReason::NotWanted && !self.peers.is_outside_overlay(node) {
+            check_before_release(cx, &self.table, self.rtt.get(), node);
+        }
 
         match reason {
             // If the session can continue on demand, it only leaves the overlay.

@@ -18,7 +18,7 @@ use super::passive::KnownNode;
 use super::peers::{Peer, Purpose, State};
 use super::shuffle::introductions;
 use super::{HyParView, reasons};
-use crate::interface::{Change, Context, DialError, Notification, Timer};
+use crate::interface::{Change, Context, DialError, Notification, Step, Timer};
 use crate::types::log::{Variant, debug};
 use crate::types::planted::Bug;
 use crate::types::{CloseReason, Duration, NodeId, NodeSpec, Refusal};
@@ -443,6 +443,7 @@ impl HyParView {
             let hints = self.hints(node, hints);
             let message = HyParViewMessage::Disconnect(NeighborEnd { why, hints }.into());
             cx.send(node, ControlMessage::HyParView(message));
+            cx.on_demand(Step::Dropped(node));
         }
     }
 

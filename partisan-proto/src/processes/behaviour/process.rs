@@ -402,10 +402,6 @@ impl<E: Engine> Behaviour<E> {
         };
         let is_call = false;
         self.trace_typed(cx, is_call, cast);
-        cx.cast_from = match &self.handling {
-            Some(Input::Message { from, .. }) => Some(*from),
-            _ => None,
-        };
         self.statistics.casts += 1;
         match self.engine.cast(cx, cast) {
             Ok(flow) => self.apply_flow(cx, flow),

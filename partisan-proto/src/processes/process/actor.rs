@@ -251,8 +251,6 @@ pub struct ActorContext<'a> {
     pub(crate) is_congested: bool,
     /// When the caller of the current request times out.
     pub(crate) deadline: Option<Instant>,
-    /// The node that has sent the current cast.
-    pub(crate) cast_from: Option<NodeId>,
     /// The class of the call for which this step has begun an async handler.
     pub(crate) call_class: Option<CallClass>,
     /// The requests that this step has dropped without a reply.
@@ -305,7 +303,6 @@ impl<'a> ActorContext<'a> {
             mailbox_limit: Load::default(),
             is_congested: false,
             deadline: None,
-            cast_from: None,
             call_class: None,
             skipped: Vec::new(),
         }

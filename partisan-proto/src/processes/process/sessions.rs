@@ -92,9 +92,14 @@ impl Processes {
         self.notify_services(cx, ReachNews::Lost(node));
     }
 
-    /// Sends a reachability update to each library server that monitors all nodes.
+    /// The library servers that monitor all nodes.
+    pub(crate) fn services(&self) -> impl Iterator<Item = Serial> {
+        self.subscriptions.to_all().filter(|it| self.is_of_library(*it))
+    }
+
+    /// Sends a reachability update to each of the [services](Self::services).
     pub(crate) fn notify_services(&self, cx: &mut Context<'_>, update: ReachNews) {
-        for process in self.subscriptions.to_all().filter(|it| self.is_of_library(*it)) {
+        for process in self.services() {
             cx.act(Action::Signal { process, signal: Signal::Reach(update) });
         }
     }

@@ -70,7 +70,9 @@ impl GroupServer {
             // verify that verdict.
             ReachNews::Silent(node) => {
                 let is_witness = self.has_neighbor_churn && self.records.state(node).is_some();
-                if is_witness && self.suspicions.on_silence(cx.now()) {
+                if is_witness
+                    && self.suspicions.on_silence(cx.now(), self.discovery.is_member(node))
+                {
                     self.broadcast_heartbeat(cx, Dissemination::Thorough);
                 }
             }

@@ -37,6 +37,8 @@ pub(super) enum Task {
     BroadcastChanges,
     /// Broadcast a heartbeat, for servers that suspect this one.
     BroadcastHeartbeat,
+    /// Flood the current heartbeat, in answer to a challenge.
+    FloodHeartbeat,
     /// Poll the peers during the initial synchronization.
     CatchUp,
     /// Stop holding back reads for the initial synchronization.
@@ -112,6 +114,7 @@ impl GroupServer {
             Task::Compare => self.compare(cx),
             Task::BroadcastChanges => self.broadcast_changes(cx, Dissemination::Usual),
             Task::BroadcastHeartbeat => self.broadcast_heartbeat(cx, Dissemination::Thorough),
+            Task::FloodHeartbeat => self.flood_heartbeat(cx),
             Task::CatchUp => self.poll_peers(cx),
             Task::EndFetching => self.first_reads.on_timeout(),
             Task::EndRosterWait => self.end_roster_wait(cx),
@@ -176,7 +179,7 @@ impl GroupServer {
         news: &GroupNews,
         spread: Dissemination,
     ) {
-        self.broadcast_to(cx, GROUP_HANDLER, news.write(), spread);
+        self.broadcast_to(cx, GROUP_HANDLER, news.write(), spread.key());
     }
 
     /// Broadcasts a message that only servers since 0.1.3 receive.
@@ -186,7 +189,19 @@ impl GroupServer {
         news: &MemberMessage,
         spread: Dissemination,
     ) {
-        self.broadcast_to(cx, NEWS_HANDLER, news.write(), spread);
+        self.broadcast_to(cx, NEWS_HANDLER, news.write(), spread.key());
+    }
+
+    /// Sends a copy of a broadcast on every link of the overlay, so that it needs no intact tree. Without
+    /// `broadcast.heartbeats`, the copy only follows the tree.
+    pub(super) fn flood(&self, cx: &mut ActorContext<'_>, payload: Bytes) {
+        self.broadcast_to(cx, NEWS_HANDLER, payload, Dissemination::Thorough.ephemeral_key());
+    }
+
+    fn flood_heartbeat(&self, cx: &mut ActorContext<'_>) {
+        if let Some(state) = self.records.state(cx.me().node) {
+            self.flood(cx, GroupNews::Record(RecordPart::empty(state)).write());
+        }
     }
 
     /// Broadcasts unless the node is isolated. In that case the broadcast cache would keep the
@@ -196,11 +211,11 @@ impl GroupServer {
         cx: &mut ActorContext<'_>,
         handler: &'static str,
         payload: Bytes,
-        spread: Dissemination,
+        key: Bytes,
     ) {
         if !self.connected.is_empty() {
             let handler = HandlerId::of_library(handler);
-            cx.broadcast(Broadcast { handler, key: spread.key(), payload });
+            cx.broadcast(Broadcast { handler, key, payload });
         }
     }
 

@@ -60,15 +60,15 @@
 //! its groups when it ends. The processes of a crashed node leave within about four seconds after a
 //! neighbor has detected the crash. If no neighbor can report it, for example across a network
 //! partition, they leave within 30 s, because several departures prompt a roll call of the remaining
-//! nodes. A second fault within that time can add a few seconds. When a partition heals, each side learns
-//! the processes of the other. For the next ten seconds, under HyParView and SCAMP, a node usually gets about
-//! six seconds to refute a verdict from the other side. This also delays a true verdict.
+//! nodes. A second fault within that time can add a few seconds, because a node that changes sides brings newer
+//! heartbeats. When a partition heals, each side learns the processes of the other.
 //!
 //! A roll call takes four seconds, and sends four bytes for each node on each link. Restarts count as
 //! departures, so it recurs during a fast rolling restart.
 //!
 //! A node that returns from a partition can revive a dead one for some seconds, or keep it listed, if it
-//! alone has that node's last heartbeat. In a star, that can last until the next departure, or up to four minutes.
+//! alone has that node's last heartbeat, or if its first peer has just started.
+//! In a star, that can last until the next departure, or up to four minutes.
 //!
 //! A death without a witness still takes three to four minutes to notice in these cases:
 //!

@@ -48,9 +48,6 @@ struct Record {
     heartbeat_at: Instant,
     /// The highest heartbeat that has come from the node itself, or has revived it.
     proven_beat: u64,
-    /// When this server learned of the run, or a higher heartbeat last refuted its death.
-    alive_since: Instant,
-    has_revived: bool,
     /// What [`Records::can_gossip`] said before a death cleared the changes.
     could_gossip: bool,
     /// Whether the node was declared dead. Its heartbeat is kept, so that stale gossip cannot
@@ -88,8 +85,6 @@ impl Record {
             expired_version: 0,
             heartbeat_at: now,
             proven_beat: 0,
-            alive_since: now,
-            has_revived: false,
             could_gossip: false,
             is_dead: false,
             is_unconfirmed: false,
@@ -208,8 +203,6 @@ impl Records {
             record.heartbeat_at = now;
             if core::mem::take(&mut record.is_dead) {
                 record.proven_beat = state.beat;
-                record.alive_since = now;
-                record.has_revived = true;
             }
             record.has_left = false;
         }
@@ -408,7 +401,7 @@ impl Records {
         self.by_node.get(&node).filter(|it| !it.is_dead && it.heartbeat_at < at).map(|it| it.state)
     }
 
-    /// Takes the heartbeat from a challenge or a verdict, which is no sign of life. Gossip with that heartbeat
+    /// Takes the heartbeat from a challenge, which is no sign of life. Gossip with that heartbeat
     /// then revives nobody. A verdict becomes unconfirmed, or others would believe it before the node can answer.
     pub(super) fn adopt_heartbeat(&mut self, challenged: &RecordState) {
         if let Some(record) = self.by_node.get_mut(&challenged.node)
@@ -433,18 +426,6 @@ impl Records {
     /// a real death, a neighbor that knows the last heartbeat sends a notice too.
     pub(super) fn is_outdated(&self, lost: &RecordState) -> bool {
         self.by_node.get(&lost.node).is_some_and(|record| lost.beat < record.proven_beat)
-    }
-
-    /// Whether a node is declared dead, or was within the last `span`.
-    pub(super) fn was_dead(&self, node: NodeId, now: Instant, span: Duration) -> bool {
-        let record = self.by_node.get(&node);
-        record.is_some_and(|it| it.is_dead || (it.has_revived && now.since(it.alive_since) <= span))
-    }
-
-    /// Whether the run in this state has been known and alive for more than `span`.
-    pub(super) fn has_lived(&self, state: &RecordState, now: Instant, span: Duration) -> bool {
-        let record = self.by_node.get(&state.node).filter(|it| it.state.server == state.server);
-        record.is_some_and(|it| !it.is_dead && now.since(it.alive_since) > span)
     }
 
     pub(super) fn is_dead(&self, node: NodeId) -> bool {

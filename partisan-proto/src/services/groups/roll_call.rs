@@ -9,7 +9,8 @@
 //!
 //! - Each message says how many ticks are left, so calls that overlap merge, and every call ends.
 //! - Bulk data can delay both a name and a refutation by any time. So each server probes its partners, and one
-//!   late answer voids the call for all. It is repeated while any node is absent.
+//!   late answer voids the call for all. It is repeated while any node is absent. A partner whose session
+//!   times out during the call voids nothing, if this server is a hub or has heard from another peer.
 //! - Nodes before 0.1.9 and those without a group server take no part, so live nodes behind them would be
 //!   absent. A server therefore asks such a *silent* peer for its neighbors. Their names spread as *required*, and
 //!   the call is void unless they are all present.
@@ -19,7 +20,7 @@
 
 use alloc::vec::Vec;
 
-use super::exchange::next_in_turn;
+use super::exchange::{next_in_turn, rank};
 use super::messages::{MemberMessage, is_gossip_name};
 use super::records::{Change, MAX_RECORDS};
 use super::suspicion::Cause;
@@ -29,7 +30,7 @@ use crate::node::built_in::{BROADCAST_TREE, TreePart};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
 use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::{Duration, Instant, NodeId, ProcessName, read_whole, write_whole};
+use crate::types::{CloseReason, Duration, Instant, NodeId, ProcessName, read_whole, write_whole};
 
 /// How long a roll call waits for the witnesses' verdicts, and for the overlay to replace lost neighbors.
 pub(super) const START_DELAY: Duration = Duration::from_secs(2);
@@ -45,7 +46,7 @@ const REVIVAL_WINDOW: Duration = Duration::from_secs(60);
 const MIN_SUSPICION_INTERVAL: Duration = Duration::from_secs(60);
 /// A link is congested if a probe takes longer than this.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Spreads like a name, and says that some link is congested.
+/// Spreads like a name, and says that some probe is late. The name of that link is then required.
 const CONGESTED: ShortId = [0xff; 4];
 /// The bit in the first byte of a name that makes it required.
 const REQUIRED: u8 = 0x80;
@@ -70,6 +71,8 @@ pub(super) struct RollCall {
     revived_at: Option<Instant>,
     is_due: bool,
     call: Option<Call>,
+    /// The requests to abandon when the call ends. They stay open if their peer only leaves the overlay.
+    unanswered: OrderedSet<u64>,
     /// When each node was reported as absent, until it departs, is present, or its record arrives.
     reported: OrderedMap<NodeId, Instant>,
 }
@@ -149,10 +152,6 @@ impl RollCall {
         }
     }
 
-    pub(super) fn was_absent(&self, now: Instant, node: NodeId) -> bool {
-        self.reported.get(&node).is_some_and(|at| now.since(*at) < MIN_SUSPICION_INTERVAL)
-    }
-
     pub(super) const fn is_due(&self) -> bool {
         self.is_due && self.call.is_none()
     }
@@ -207,21 +206,37 @@ impl RollCall {
         })
     }
 
+    /// Notes the end of a session. After a ping timeout, the call no longer depends on a partner that was late.
+    pub(super) fn on_node_down(&mut self, me: NodeId, node: NodeId, reason: CloseReason) {
+        let Some(call) = &mut self.call else { return };
+        let is_unanswered = call.probes.values().any(|(partner, _)| *partner == node);
+        call.probes.retain(|_, (partner, _)| *partner != node);
+        let has_heard_others = self.is_hub || call.answered.iter().any(|other| *other != node);
+        if is_unanswered && has_heard_others && reason == CloseReason::PingTimeout {
+            call.add([link_name(me, node), reply_of(node)].into_iter());
+        }
+    }
+
     /// Checks the probes before a tick. `ask` probes a new partner, and returns the number of that request.
     pub(super) fn probe(
         &mut self,
         now: Instant,
+        me: NodeId,
         partners: &[NodeId],
         mut ask: impl FnMut(NodeId) -> u64,
     ) {
         let Some(call) = &mut self.call else { return };
-        call.probes.retain(|_, (node, _)| partners.contains(node));
-        if call.probes.values().any(|(_, at)| now.since(*at) >= PROBE_TIMEOUT) {
-            call.add([CONGESTED].into_iter());
-        }
+        let late = call
+            .probes
+            .values()
+            .filter(|(node, at)| partners.contains(node) && now.since(*at) >= PROBE_TIMEOUT);
+        let names =
+            Vec::from_iter(late.flat_map(|(node, _)| [CONGESTED, required(link_name(me, *node))]));
+        call.add(names.into_iter());
 
         let due = partners.iter().copied().filter(|node| call.probed.insert(*node));
         call.probes.extend(due.map(|node| (ask(node), (node, now))));
+        self.unanswered.extend(call.probes.keys().copied());
     }
 
     /// Checks before a tick that these peers take part. `ask` requests the neighbors of a silent one, and returns
@@ -242,11 +257,13 @@ impl RollCall {
                 call.requests.extend(ask(peer).map(|request| (request, peer)));
             }
         }
+        self.unanswered.extend(call.requests.keys().copied());
     }
 
     /// Takes the reply to a request, if that was a probe or for the neighbors of a silent peer.
     pub(super) fn on_reply(&mut self, request: u64, reply: &[u8]) {
         let Some(call) = &mut self.call else { return };
+        self.unanswered.remove(&request);
         call.probes.remove(&request);
         if let Some(peer) = call.requests.remove(&request)
             && let Ok(TreePart { eager, lazy }) = read_whole(reply)
@@ -279,25 +296,29 @@ impl RollCall {
         messages
     }
 
+    /// Takes the requests that a call has left unanswered.
+    pub(super) fn take_expired(&mut self) -> OrderedSet<u64> {
+        if self.is_open() { OrderedSet::new() } else { core::mem::take(&mut self.unanswered) }
+    }
+
     /// Ends the call after its last tick, and returns the absent nodes. A void call returns none.
     pub(super) fn finish(&mut self, now: Instant) -> Vec<NodeId> {
         let Some(call) = self.call.take_if(|call| call.ticks_left == 0) else { return Vec::new() };
         let is_absent = |node: &NodeId| !call.present.contains(&short_id(*node));
         self.reported.retain(|node, at| is_absent(node) && now.since(*at) < MIN_SUSPICION_INTERVAL);
-        let is_incomplete = !call.is_complete();
+        let is_complete = call.is_complete();
         let mut absent = call.expected;
         absent.retain(|node| is_absent(node) && !self.reported.contains_key(node));
+        if is_complete {
+            self.reported.extend(absent.iter().map(|node| (*node, now)));
+            return absent;
+        }
 
         let is_congested = call.present.contains(&CONGESTED);
-        let is_repeated =
-            !absent.is_empty() && (is_congested || (is_incomplete && self.repeats_left > 0));
+        let is_repeated = !absent.is_empty() && (is_congested || self.repeats_left > 0);
         self.repeats_left -= u8::from(is_repeated && !is_congested);
         self.is_due |= is_repeated;
-        if is_congested || is_incomplete {
-            return Vec::new();
-        }
-        self.reported.extend(absent.iter().map(|node| (*node, now)));
-        absent
+        Vec::new()
     }
 
     const fn prompt(&mut self) {
@@ -309,8 +330,9 @@ impl RollCall {
 impl Call {
     /// Whether this server had a peer to ask, has dropped no name, and each required name is present.
     fn is_complete(&self) -> bool {
-        let is_present =
-            |&[first, b, c, d]: &ShortId| self.present.contains(&[first & !REQUIRED, b, c, d]);
+        let is_present = |name @ &[first, b, c, d]: &ShortId| {
+            *name == CONGESTED || self.present.contains(&[first & !REQUIRED, b, c, d])
+        };
         !self.asked.is_empty() && self.log.len() < MAX_RECORDS && self.log.iter().all(is_present)
     }
 
@@ -352,7 +374,7 @@ impl GroupServer {
             peers.clone_from(&partners);
         }
 
-        self.roll_call.probe(cx.now(), &partners, |partner| send_probe(cx, partner));
+        self.roll_call.probe(cx.now(), me, &partners, |partner| send_probe(cx, partner));
         let is_useful = self.roll_call.needs_neighbors(self.is_hub(me) || self.has_neighbor_churn);
         self.roll_call.expect_names(&peers, |peer| is_useful.then(|| request_neighbors(cx, peer)));
         let witnessed = self.connected.keys().copied().chain([me]);
@@ -391,6 +413,11 @@ const fn short_id(node: NodeId) -> ShortId {
 /// A name that is present once a silent node has listed its neighbors.
 const fn reply_of(node: NodeId) -> ShortId {
     short_id(NodeId::from_u64(!node.as_u64()))
+}
+
+/// A name that is present once a server's session with a late partner has timed out.
+fn link_name(server: NodeId, partner: NodeId) -> ShortId {
+    short_id(NodeId::from_u64(rank(server, partner)))
 }
 
 const fn required(mut name: ShortId) -> ShortId {

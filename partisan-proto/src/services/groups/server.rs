@@ -547,6 +547,7 @@ impl GroupServer {
         self.enlisted.flush(cx);
         self.flush_changes(cx);
         self.flush_roster(cx);
+        self.roll_call.take_expired().into_iter().for_each(|request| cx.abandon(request));
         if self.roll_call.is_open() {
             self.schedule(cx, roll_call::TICK, Task::ContinueRollCall);
         } else if self.roll_call.is_due() && !self.connected.is_empty() {

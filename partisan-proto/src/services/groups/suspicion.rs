@@ -11,6 +11,8 @@
 //! - Under a partial view only a few nodes see the session end, and each broadcasts a heartbeat.
 //!   The peer may have sent its own heartbeat too early, or may suspect nothing. So one of these
 //!   nodes *challenges* it, by a broadcast that demands a heartbeat, before they declare it dead.
+//! - A silent neighbor suggests that links of the broadcast tree have failed too. Under HyParView and SCAMP, the
+//!   challenge and its answer are then also flooded.
 //! - In a full mesh all nodes see the end. They stagger their timers, and the first one challenges
 //!   the peer on behalf of all. A live peer broadcasts a heartbeat, and the nodes that suspect it
 //!   answer with theirs.
@@ -21,15 +23,15 @@
 //!
 //! A server also suspects nodes that were not its neighbors. Such an *indirect* suspicion has three causes:
 //!
-//! - Another server has declared the node dead, but this server knows a newer heartbeat. Under HyParView and
-//!   SCAMP, it is usually enough that this server had recently declared the other one dead.
+//! - Another server has declared the node dead, but this server knows a newer heartbeat.
 //! - An on-demand session with the node has failed. This server may be the one that is cut off, so it
 //!   marks its verdict as [`unconfirmed`], and every other server verifies it with its own suspicion.
 //! - The node was absent from a [roll call](super::roll_call). That verdict is unconfirmed too. The suspect
 //!   gets more time, unless another cause arises.
 //!
 //! A node that is cut off declares its neighbors dead, and reports those deaths when it reconnects. If it had no
-//! peer left, it marks them as unconfirmed. Otherwise the first of these causes usually applies.
+//! peer left, it marks them as unconfirmed. Otherwise the first of these causes usually applies, because a node
+//! broadcasts a heartbeat when a neighbor falls silent. Under HyParView, that includes one that it has just dropped.
 //! A node that has just joined or reconnected marks the verdicts of its indirect suspicions as unconfirmed too.
 //! No server immediately believes the death of a node to which it is connected.
 
@@ -63,6 +65,8 @@ const REPAIR_TIME: Duration = Duration::from_secs(3);
 const DETECTION_TIME: Duration = Duration::from_secs(10);
 /// A neighbor that has missed a ping has also missed the heartbeats of this long, with the default settings.
 const MIN_SILENCE: Duration = Duration::from_secs(4);
+/// How long a dropped neighbor has been silent when it is reported: the default `draining` period.
+const MIN_SILENCE_AFTER_DROP: Duration = Duration::from_secs(1);
 /// The length of a time slot. Servers that suspect the same node act in different slots, so that
 /// usually only the first has to broadcast.
 const SLOT: Duration = Duration::from_millis(50);
@@ -81,8 +85,8 @@ pub(super) struct Suspicions {
     joined_at: Instant,
     /// Whether a node that was already declared dead has lost its session since the last refutation.
     is_suspected_by_dead: bool,
-    /// Until when a further silent neighbor needs no new heartbeat.
-    silence_covered_until: Instant,
+    /// When a silent neighbor last prompted a heartbeat.
+    silence_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -115,7 +119,7 @@ pub(super) enum Cause {
     LateHeartbeat,
     /// Some node could not reach it on demand.
     Unreachable,
-    /// It was absent from a roll call, or a verdict is old, [`unwitnessed`] or from across a network partition.
+    /// It was absent from a roll call, or a verdict is old or [`unwitnessed`].
     NoWitness,
 }
 
@@ -218,12 +222,18 @@ impl Suspicions {
     }
 
     /// Notes that a neighbor has fallen silent. Returns whether this server needs a new heartbeat.
-    pub(super) fn on_silence(&mut self, now: Instant) -> bool {
-        let is_new = now >= self.silence_covered_until;
+    pub(super) fn on_silence(&mut self, now: Instant, is_member: bool) -> bool {
+        let missed = if is_member { MIN_SILENCE } else { MIN_SILENCE_AFTER_DROP };
+        let is_new = self.silence_at.is_none_or(|at| now.since(at) >= missed);
         if is_new {
-            self.silence_covered_until = now + MIN_SILENCE;
+            self.silence_at = Some(now);
         }
         is_new
+    }
+
+    /// Whether a neighbor has fallen silent so recently that other links may be losing broadcasts unnoticed.
+    fn has_recent_silence(&self, now: Instant) -> bool {
+        self.silence_at.is_some_and(|at| now.since(at) <= MIN_SILENCE + DETECTION_TIME)
     }
 
     pub(super) fn on_heartbeat_sent(&mut self) {
@@ -241,6 +251,7 @@ impl GroupServer {
         reason: CloseReason,
     ) {
         let settles_at = self.connected.remove(&node);
+        self.roll_call.on_node_down(cx.me().node, node, reason);
         self.on_down_for_digests(cx, node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);
@@ -437,18 +448,28 @@ impl GroupServer {
                 Dissemination::Unannounced
             };
             self.broadcast_extension(cx, &MemberMessage::Challenge(state), spread);
+
+            // Without a witness, the suspicion allows time to repair the tree.
+            if suspicion.cause != Cause::NoWitness && self.suspicions.has_recent_silence(cx.now()) {
+                self.flood(cx, MemberMessage::Challenge(state).write());
+            }
         }
     }
 
     /// Answers a challenge to this node, or notes that a suspect needs no second challenge.
     pub(super) fn on_challenge(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
+        let has_recent_silence = self.suspicions.has_recent_silence(cx.now());
         if state.node == cx.me().node {
             self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
+            if has_recent_silence {
+                self.schedule(cx, 2 * BATCH_DELAY, Task::FloodHeartbeat);
+            }
         } else if let Some(suspicion) = self.suspicions.by_node.get_mut(&state.node) {
             // An indirect suspicion may have begun with the answer to an older challenge, which has
-            // overtaken that challenge. No further answer to it will come.
-            suspicion.is_challenged |=
-                !suspicion.is_indirect() || is_no_fresher(&suspicion.state, state);
+            // overtaken that challenge. No further answer to it will come. After a silence, an older challenge
+            // may not have been flooded.
+            let needs_current = suspicion.is_indirect() || has_recent_silence;
+            suspicion.is_challenged |= !needs_current || is_no_fresher(&suspicion.state, state);
 
             // Without a witness, the servers know different last heartbeats. They settle on the highest,
             // because its gossip would otherwise restart their suspicions and revive the node.
@@ -552,20 +573,6 @@ impl GroupServer {
                 self.rewind_broadcasts(node);
                 self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
             }
-        } else if self.is_from_other_side(cx, &lost) {
-            // If the verdict is true, the node's last broadcast may still arrive, and must not refute it.
-            // A suspicion with another cause would take the higher heartbeat for gossip, and start again.
-            let known = self.suspicions.by_node.get(&node);
-            if known.is_none_or(|it| it.is_refuted || it.cause == Cause::NoWitness) {
-                self.records.adopt_heartbeat(&lost);
-                self.renew_suspicions(cx);
-            }
-            self.suspect_indirectly(
-                cx,
-                node,
-                Cause::NoWitness,
-                cx.rtt().overlay(REFUTE_TIMEOUT) / 2,
-            );
         } else if !self.connected.contains_key(&node) || !self.records.can_gossip(node) {
             if self.defer_notice(cx, lost) {
                 return;
@@ -594,23 +601,6 @@ impl GroupServer {
                 self.set_timer(cx, delay, task);
             }
         }
-    }
-
-    /// Whether the notice that is being handled may have waited behind a network partition, and is about a node on
-    /// this side that can refute it. Only where neighbors change can that node be unaware of the suspicion.
-    /// A server that was itself isolated believes its peers.
-    fn is_from_other_side(&self, cx: &ActorContext<'_>, lost: &RecordState) -> bool {
-        let was_cut_off = |node| self.records.was_dead(node, cx.now(), DETECTION_TIME);
-        self.has_neighbor_churn
-            && cx.cast_from.is_some_and(was_cut_off)
-            && self.records.has_lived(lost, cx.now(), DETECTION_TIME)
-            // A node that has missed a roll call is probably not on this side.
-            && !self.roll_call.was_absent(cx.now(), lost.node)
-            && !is_farewell(lost)
-            && self.records.can_gossip(lost.node)
-            && !self.connected.contains_key(&lost.node)
-            && self.catch_up.is_none()
-            && !self.suspicions.has_just_reconnected(cx.now())
     }
 
     /// Tells a peer that it was declared dead. The notice may have spread by anti-entropy and never

@@ -12,7 +12,7 @@ use partisan_proto::wire::Frame;
 use partisan_proto::{Config, Notification};
 use partisan_sim::{Cut, InFlight, World, WorldOptions};
 
-use super::restarts::{events, publish, start_services, stop, subscribed};
+use super::restarts::{events, publish, start_services, stop, subscribed, subscribed_in};
 use super::{SECOND, Topic, Trial};
 use crate::setup::{count_frames, drop_frames};
 
@@ -151,9 +151,14 @@ fn replies_to_a_round_are_routed_around_a_frozen_node() {
 #[test]
 #[ignore = "long tier"]
 fn a_new_publisher_reaches_its_subscriber_whichever_other_node_is_frozen() {
-    for nodes in [5, 12] {
-        let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() };
-        let (mut world, trial) = subscribed(manager.into(), nodes);
+    // With the extra seeds, an old path leads through the frozen node (20, 41), the directory is slow (84),
+    // or the publisher is busy (100, 208).
+    let seeds = (0..10).chain([20, 41, 84, 100, 208]);
+    for (seed, nodes) in seeds.flat_map(|seed| [(seed, 5), (seed, 12)]) {
+        let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
+        let config = Config { manager, ..Config::default() }.into();
+        let options = WorldOptions { seed, config, ..WorldOptions::default() };
+        let (mut world, trial) = subscribed_in(options, nodes);
         start_services(&mut world, &[|| Service::Groups]);
         let mut sent = Vec::new();
 
@@ -171,7 +176,7 @@ fn a_new_publisher_reaches_its_subscriber_whichever_other_node_is_frozen() {
 
             sent.extend([0, 1, 2].map(Message));
             let got = Vec::from_iter(events(&trial).into_iter().filter(|it| *it != Gap));
-            assert_eq!(got, sent, "node {frozen} of {nodes} was frozen");
+            assert_eq!(got, sent, "seed {seed}: node {frozen} of {nodes} was frozen");
         }
     }
 }

@@ -29,8 +29,11 @@ pub(super) fn subscribed(manager: ManagerConfig, nodes: usize) -> (World, Trial)
 }
 
 pub(super) fn subscribed_with(config: Config, nodes: usize) -> (World, Trial) {
-    let config = config.into();
-    let mut world = World::new(WorldOptions { config, ..WorldOptions::default() });
+    subscribed_in(WorldOptions { config: config.into(), ..WorldOptions::default() }, nodes)
+}
+
+pub(super) fn subscribed_in(options: WorldOptions, nodes: usize) -> (World, Trial) {
+    let mut world = World::new(options);
     let trial = Trial::default();
     start_services(&mut world, BOTH);
     world.add_nodes(nodes);

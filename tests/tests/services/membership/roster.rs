@@ -52,7 +52,7 @@ fn nightly_partitions_in_quick_succession_leave_the_rosters_right() {
     let has_faults = true;
     [
         1066, 2001, 2008, 2043, 2073, 2098, 3088, 13186, 13207, 13291, 15407, 16297, 16356, 17451,
-        18011,
+        18011, 13211, 19051, 19211,
     ]
     .into_iter()
     .for_each(|seed| sweep(seed..seed + 1, has_faults));

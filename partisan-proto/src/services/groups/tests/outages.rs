@@ -5,7 +5,7 @@ use super::super::records::{MAX_RECORDS, farewell, unconfirmed};
 use super::super::roll_call::RollCall;
 use super::*;
 use crate::node::built_in::TreePart;
-use crate::types::write_whole;
+use crate::types::{CloseReason, write_whole};
 
 fn node(number: u64) -> NodeId {
     NodeId::from_u64(number)
@@ -74,7 +74,6 @@ fn a_node_that_nobody_names_is_reported_at_most_once_a_minute() {
         join(&mut call, node(2), vec![[0, 0, 0, 3]], vec![node(3), node(4)]);
         assert_eq!(complete(&mut call, at(seconds)), (3, absent));
     }
-    assert_eq!([119, 120].map(|it| call.was_absent(at(it), node(4))), [true, false]);
 }
 
 #[test]
@@ -93,12 +92,28 @@ fn a_roll_call_is_repeated_while_a_link_is_congested() {
     // The first reply is late, and the second is lost.
     for (request, reply, is_congested) in [(1, 0, true), (2, 1, true), (3, 3, false)] {
         join(&mut call, node(2), vec![], vec![node(4)]);
-        call.probe(at(0), &[node(2)], |_| request);
+        call.probe(at(0), node(1), &[node(2)], |_| request);
         call.on_reply(reply, &[]);
-        call.probe(at(1), &[node(2)], |_| panic!("one probe is enough"));
+        call.probe(at(1), node(1), &[node(2)], |_| panic!("one probe is enough"));
 
         assert_eq!(complete(&mut call, at(4)).1.is_empty(), is_congested);
         assert_eq!(call.is_due(), is_congested);
+    }
+}
+
+#[test]
+fn a_late_partner_voids_no_roll_call_if_its_session_times_out() {
+    for (late, reason, absent) in [
+        (3, CloseReason::PingTimeout, vec![node(4)]),
+        (3, CloseReason::NotWanted, vec![]),
+        // Nobody else has answered, so this server may be cut off.
+        (2, CloseReason::PingTimeout, vec![]),
+    ] {
+        let mut call = RollCall::default();
+        join(&mut call, node(2), vec![], vec![node(4)]);
+        (0..2).for_each(|seconds| call.probe(at(seconds), node(1), &[node(late)], |_| 1));
+        call.on_node_down(node(1), node(late), reason);
+        assert_eq!(complete(&mut call, at(4)).1, absent);
     }
 }
 

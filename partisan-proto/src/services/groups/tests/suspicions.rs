@@ -2,8 +2,9 @@
 
 use super::super::messages::{MemberMessage, gossip_name, hub_name};
 use super::super::records::unwitnessed;
+use super::super::suspicion::Suspicions;
 use super::*;
-use crate::interface::{ReachNews, Signal};
+use crate::interface::{Dissemination, ProcessAct, ReachNews, Signal};
 use crate::processes::Input;
 use crate::processes::envelope::as_cast;
 use crate::types::{ChannelId, CloseReason};
@@ -106,6 +107,13 @@ fn sent(server: &mut Server) -> impl Iterator<Item = bytes::Bytes> {
     })
 }
 
+fn call_the_roll(server: &mut Server) {
+    let payload = MemberMessage::Present { ticks_left: 15, names: vec![] }.write();
+    let from = NodeId::from_u64(SUSPECT);
+    server.put(Input::Message { from, channel: ChannelId::DEFAULT, payload });
+    server.run();
+}
+
 fn has_sent_names(server: &mut Server) -> bool {
     sent(server).any(|it| matches!(MemberMessage::read(&it), Some(MemberMessage::Present { .. })))
 }
@@ -168,83 +176,84 @@ fn a_heartbeat_after_an_isolation_refutes_a_departure_in_either_order() {
     }
 }
 
+/// The broadcasts that the server has flooded.
+fn flooded(server: &mut Server) -> Vec<bytes::Bytes> {
+    let key = Dissemination::Thorough.ephemeral_key();
+    let payloads = server.take_effects().into_iter().filter_map(|effect| match effect {
+        Effect::Broadcast(it) if it.key == key => Some(it.payload),
+        _ => None,
+    });
+    payloads.collect()
+}
+
 #[test]
-fn the_verdict_of_a_node_that_was_just_dead_is_verified() {
-    for (known_for, revived_for, is_verified) in
-        [(11, None, true), (11, Some(9), true), (11, Some(11), false), (9, None, false)]
-    {
+fn a_challenge_is_flooded_only_soon_after_a_silence_and_then_despite_an_older_one() {
+    for (seconds, is_flooded) in [(3, true), (15, false)] {
         let (mut server, state) = start();
-        server.advance(Duration::from_secs(known_for));
-        let author = first_record(9).state;
-        server.message(GroupNews::Lost(author).write());
-        if let Some(seconds) = revived_for {
-            server.message(
-                GroupNews::Record(RecordPart::empty(RecordState { beat: 2, ..author })).write(),
-            );
-            server.run();
-            server.advance(Duration::from_secs(seconds));
+        gossip(&mut server, first_record(9));
+        connect(&mut server, SUSPECT);
+        server.signal(Signal::Reach(ReachNews::Silent(state.node)));
+        server.run();
+        server.advance(Duration::from_secs(seconds));
+
+        server.signal(Signal::NodeDown {
+            instance: instance(SUSPECT),
+            reason: CloseReason::PingTimeout,
+        });
+        if is_flooded {
+            server.message(MemberMessage::Challenge(RecordState { beat: 1, ..state }).write());
         }
-
-        let payload = GroupNews::Lost(state).write();
-        server.put(Input::Message { from: author.node, channel: ChannelId::DEFAULT, payload });
-        assert_eq!(time_to_verdict(&mut server) > 0, is_verified, "{known_for}, {revived_for:?}");
+        server.run();
+        server.advance(Duration::from_secs(3));
+        let challenge = is_flooded.then(|| MemberMessage::Challenge(state).write());
+        assert_eq!(flooded(&mut server), Vec::from_iter(challenge));
     }
 }
 
 #[test]
-fn a_verdict_among_nodes_that_were_cut_off_together_is_believed() {
-    let (mut server, state) = start();
-    server.advance(Duration::from_secs(11));
-    let author = first_record(9).state;
-    let mut revival = first_record(SUSPECT);
-    revival.state.beat = state.beat + 1;
-    let payload = GroupNews::Lost(revival.state).write();
-    for news in [GroupNews::Lost(author), GroupNews::Lost(state), GroupNews::Record(revival)] {
-        server.message(news.write());
-    }
-    assert!(passes_on_suspect(&mut server));
-
-    server.put(Input::Message { from: author.node, channel: ChannelId::DEFAULT, payload });
-    assert_eq!(time_to_verdict(&mut server), 0);
-}
-
-/// Delivers a verdict from a node that the server has declared dead.
-fn send_from_other_side(server: &mut Server, lost: RecordState) {
-    let author = first_record(9).state;
-    server.message(GroupNews::Lost(author).write());
-    let payload = GroupNews::Lost(lost).write();
-    server.put(Input::Message { from: author.node, channel: ChannelId::DEFAULT, payload });
-}
-
-#[test]
-fn a_server_that_was_isolated_believes_the_nodes_that_it_has_declared_dead() {
-    let (mut server, state) = reconnect();
-    server.advance(Duration::from_millis(9_500));
-    send_from_other_side(&mut server, state);
-    assert_eq!(time_to_verdict(&mut server), 0);
-}
-
-#[test]
-fn the_last_heartbeat_of_a_dead_node_does_not_refute_a_verdict_from_the_other_side() {
-    for is_second in [false, true] {
+fn the_answer_to_a_challenge_is_flooded_only_soon_after_a_silence() {
+    for (seconds, count) in [(14, 1), (15, 0)] {
         let (mut server, state) = start();
-        server.advance(Duration::from_secs(11));
-        let last = RecordState { beat: state.beat + 1, ..state };
-        if is_second {
-            send_from_other_side(&mut server, state);
-        }
-        send_from_other_side(&mut server, last);
-        server.message(GroupNews::Record(RecordPart::empty(last)).write());
-        assert!((5_000..7_000).contains(&time_to_verdict(&mut server)));
+        server.signal(Signal::Reach(ReachNews::Silent(state.node)));
+        server.run();
+        server.advance(Duration::from_secs(seconds));
+
+        let node = server.me().node;
+        server.message(MemberMessage::Challenge(RecordState { node, ..state }).write());
+        server.run();
+        server.advance(STEP);
+        assert_eq!(flooded(&mut server).len(), count);
     }
 }
 
 #[test]
-fn a_verdict_from_the_other_side_is_believed_if_neighbors_do_not_change() {
-    let (mut server, state) = start_with(ReachNews::NoMesh);
-    server.advance(Duration::from_secs(11));
-    send_from_other_side(&mut server, state);
-    assert_eq!(time_to_verdict(&mut server), 0);
+fn a_dropped_neighbor_may_have_had_the_heartbeat_of_an_earlier_silence() {
+    for is_member in [true, false] {
+        let mut suspicions = Suspicions::default();
+        let is_due = [0, 0, 2].map(|it| suspicions.on_silence(at(it), is_member));
+        assert_eq!(is_due, [true, false, !is_member]);
+    }
+}
+
+#[test]
+fn a_roll_call_abandons_its_unanswered_requests() {
+    let (mut server, _) = start();
+    connect(&mut server, SUSPECT);
+    server.advance(Duration::from_secs(10));
+    server.take_effects();
+    call_the_roll(&mut server);
+    server.advance(Duration::from_secs(5));
+
+    let (mut begun, mut abandoned) = (vec![], vec![]);
+    for effect in server.take_effects() {
+        match effect {
+            Effect::Act(ProcessAct::Call { number, .. }) => begun.push(number),
+            Effect::Act(ProcessAct::Abandon { number }) => abandoned.push(number),
+            _ => {}
+        }
+    }
+    assert!(!begun.is_empty());
+    assert_eq!(abandoned, begun);
 }
 
 #[test]
@@ -296,10 +305,7 @@ fn the_client_of_one_hub_waits_for_repairs_only_after_an_outage() {
 fn a_new_peer_that_calls_the_roll_gets_an_answer() {
     let (mut server, _) = start();
     connect(&mut server, SUSPECT);
-    let payload = MemberMessage::Present { ticks_left: 15, names: vec![] }.write();
-    let from = NodeId::from_u64(SUSPECT);
-    server.put(Input::Message { from, channel: ChannelId::DEFAULT, payload });
-    server.run();
+    call_the_roll(&mut server);
     server.advance(Duration::from_secs(1));
     assert!(has_sent_names(&mut server));
 }

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::future::join_all;
 use partisan_proto::Config;
 use partisan_proto::config::HyParViewConfig;
-use partisan_sim::services::Sweep;
+use partisan_sim::draw::{Label, Stream};
+use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::membership::RosterEvent;
 use partisan_tokio::{Node, Settings, SpawnOptions};
@@ -14,8 +15,9 @@ use tokio::time::{Instant, timeout};
 
 use super::deployment::{Deployment, MANAGERS, MAX_DELAY, Manager, SERVERS, id};
 use super::{run, with_roster};
+use crate::ledger;
 use crate::support::{
-    MINUTE, Outcome, SECOND, count_bytes, join_as_tree, ms, name, pass, set_clock_back,
+    MINUTE, Outcome, SECOND, count_bytes, join_as_tree, ms, name, pass, range, set_clock_back,
     start_unjoined,
 };
 
@@ -45,6 +47,64 @@ fn the_rosters_are_soon_right_after_most_nodes_stop_at_once() {
             pass(20 * SECOND).await;
             join_all((6..30).map(|it| simulation.stop(id(it)))).await;
             nodes.settle(MAX_DELAY).await.unwrap();
+        });
+    }
+}
+
+/// A join makes nodes drop neighbors that cannot hear of it. A new node can also reach both sides, and then
+/// links fail while the overlay stays connected.
+#[test]
+#[ignore = "long tier"]
+fn short_partitions_during_joins_fail_no_healthy_node() {
+    let seeds = range("PARTISAN_SIM_SEEDS", 22..tier::pick_with_nightly(23, 26, 122));
+    ledger::sweep(Sweep::new(seeds), async |simulation: Simulation, ledger| {
+        let mut random = Stream::new(simulation.seed(), Label::Bootstrap, 0);
+        let manager = if random.one_in(4) { Manager::Scamp } else { Manager::HyParView };
+        let latency = ms([1, 1, 40][random.below(3)]);
+        _ = simulation.network().clone().latency(latency, latency * 5 / 4);
+        let nodes = Deployment::start(&simulation, manager, 16 + random.below(12), |_| true).await;
+
+        let faults = async {
+            pass(MAX_DELAY).await;
+            for _ in 0..4 {
+                let share = [2, 5, 15][random.below(3)];
+                let side = Vec::from_iter((0..nodes.len()).filter(|_| random.one_in(share)));
+                let span = ms(7_000 + random.below(8_000) as u64);
+                let restarted = random.one_in(2).then(|| random.below(nodes.len()));
+                ledger
+                    .note(format!("{manager:?}: {side:?} for {span:?}, restart of {restarted:?}"));
+
+                tokio::join!(nodes.partition(&side, span), async {
+                    pass(ms(100)).await;
+                    match restarted {
+                        Some(number) => _ = simulation.restart_in_order(id(number)).await,
+                        None => nodes.add().await,
+                    }
+                });
+                pass(12 * SECOND).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = nodes.watch(&ledger) => {}
+            () = faults => {}
+        }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_crash_just_after_a_partition_heals_is_soon_noticed() {
+    for manager in [Manager::HyParView, Manager::Scamp] {
+        run(async |simulation| {
+            let nodes = Deployment::start(&simulation, manager, 20, |_| true).await;
+            pass(20 * SECOND).await;
+            nodes.partition(&Vec::from_iter((0..20).step_by(2)), MAX_DELAY).await;
+            nodes.settle(5 * MINUTE).await.unwrap();
+
+            simulation.kill(id(7));
+            nodes.settle(4 * SECOND).await.unwrap();
         });
     }
 }
