@@ -33,7 +33,7 @@ pub(crate) mod topics {
         ..Declaration::new(ServerName::Exact(TOPIC_SERVER))
     };
 
-    /// Whether a message answers the first round of a server, which is flooded.
+    /// Whether a message answers the first round of a server, which is usually its flooded search.
     fn is_search_answer(payload: &[u8]) -> bool {
         matches!(SERVER_MARK.split::<(u8, ProcessId, u64)>(payload), Some(((REPORT, _, 1), _)))
     }

@@ -175,7 +175,13 @@ impl Progress {
             _ if self.stalls.values().any(|stall| stall.polls >= max_stalled_polls(rtt)) => {
                 Duration::ZERO
             }
-            _ if self.was_dropped => NODE_PATIENCE,
+            // The node has as long to answer as any other behind a relay, but publishers stop waiting.
+            _ if self.was_dropped
+                && (rtt.scale(RELAY_TIMEOUT)..rtt.scale(NODE_PATIENCE))
+                    .contains(&self.silence(now)) =>
+            {
+                return CopyWay::Relayed;
+            }
             _ => RELAY_TIMEOUT,
         };
         if self.silence(now) < rtt.scale(timeout) { CopyWay::Later } else { CopyWay::PassedOver }
@@ -223,16 +229,16 @@ mod tests {
 
     #[test]
     fn a_node_that_the_overlay_has_dropped_gets_more_time_than_one_whose_session_broke() {
-        for (reason, timeout) in
-            [(CloseReason::Broken, RELAY_TIMEOUT), (CloseReason::NotWanted, NODE_PATIENCE)]
+        for (reason, way) in
+            [(CloseReason::Broken, CopyWay::PassedOver), (CloseReason::NotWanted, CopyWay::Relayed)]
         {
             let mut progress = Progress::default();
             progress.on_disconnected(Instant::ZERO, reason);
 
-            let ways = [Duration::ZERO, timeout - POLL_INTERVAL, timeout].map(|after| {
+            let ways = [Duration::ZERO, RELAY_TIMEOUT, NODE_PATIENCE].map(|after| {
                 progress.relay(Instant::ZERO + after, Rtt::default(), Some(WhenFull::Miss))
             });
-            assert_eq!(ways, [CopyWay::Later, CopyWay::Later, CopyWay::PassedOver]);
+            assert_eq!(ways, [CopyWay::Later, way, CopyWay::PassedOver]);
         }
     }
 }

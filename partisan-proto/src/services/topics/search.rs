@@ -5,6 +5,7 @@
 //! *search*, which also reaches the servers that it does not know. It cannot tell when all have
 //! answered, so requests wait for a timeout. A server that is found later causes a gap.
 
+use super::NODE_PATIENCE;
 use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant};
 
@@ -41,6 +42,11 @@ impl Search {
     /// Whether requests must still wait for the answers to the search.
     pub(super) fn is_awaited(self, now: Instant, rtt: Rtt) -> bool {
         self.is_within(now, rtt.scale(SEARCH_TIMEOUT))
+    }
+
+    /// Whether the search was sent, and a known server still has time to answer it.
+    pub(super) fn is_open(self, now: Instant, rtt: Rtt) -> bool {
+        !self.is_due() && self.is_within(now, rtt.scale(NODE_PATIENCE))
     }
 
     /// Whether the group may not list this server yet. Until it does, others would not notice a

@@ -88,9 +88,9 @@ pub struct TopicServer {
     tick: Option<u64>,
     /// The number of the fast timer, while it is set.
     fast_tick: Option<u64>,
-    /// The sum of the fast timer's intervals. Unlike the clock, it omits the time that this server
-    /// was too busy to read its mailbox.
-    time_waited: Duration,
+    fast_tick_due: Instant,
+    /// When the last handled fast tick was due. The server has read all that arrived before then.
+    read_up_to: Instant,
 }
 
 impl TopicServer {
@@ -303,7 +303,7 @@ impl TopicServer {
     /// Sends the protocol messages and retries that are due, and advances the sweep and the queued
     /// publications.
     fn on_fast_tick(&mut self, cx: &mut ActorContext<'_>) {
-        self.time_waited += FAST_TICK;
+        self.read_up_to = self.fast_tick_due;
         if self.rounds.has_newcomers {
             self.release_held(cx.now());
         }
@@ -376,7 +376,7 @@ impl TopicServer {
         // The answers to the search may be late or lost. Only the directory tells which are missing.
         let is_loading = !self.is_ready
             && is_catching_up
-            && self.is_in_first_wait()
+            && self.search.is_open(self.read_up_to, self.rtt)
             && discovery.directory.is_loading(cx.me());
         let may_find_more = is_joining
             || is_loading
@@ -410,20 +410,15 @@ impl TopicServer {
         self.set_timers(cx);
     }
 
-    /// Whether this server has searched, and has waited less than [`NODE_PATIENCE`] since its start. Until then
-    /// publications skip no peer, because its answer may be in the mailbox.
-    fn is_in_first_wait(&self) -> bool {
-        matches!(self.search, Search::Sent { .. })
-            && self.time_waited < self.rtt.scale(NODE_PATIENCE)
-    }
-
     /// Whether publications wait for the interests of a known server.
     fn awaits_interests(&self, now: Instant) -> bool {
+        // A busy server must not skip a peer that it has asked late, or whose answer is in its mailbox.
+        let can_skip = !self.search.is_open(self.read_up_to, self.rtt);
         self.peers.iter().any(|(server, peer)| {
             // Unless the peer is on hold, an exchange with it is in flight or about to begin.
             let is_next = !peer.is_held();
             let is_asked = self.rounds.has_newcomers || peer.round_state.is_asked() || is_next;
-            let is_skipped = !self.is_in_first_wait() && peer.is_late(now, self.rtt);
+            let is_skipped = can_skip && peer.is_late(now, self.rtt);
             !peer.is_known && !is_skipped && (is_asked || self.discovery.is_connected(server.node))
         })
     }
@@ -445,6 +440,7 @@ impl TopicServer {
                 || self.aggregation.is_waiting()
                 || self.peers.values().any(needs_fast_tick))
         {
+            self.fast_tick_due = cx.now() + FAST_TICK;
             self.fast_tick = Some(cx.send_after(FAST_TICK, cx.me(), Bytes::new()));
         }
 
