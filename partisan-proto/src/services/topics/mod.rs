@@ -80,7 +80,8 @@
 //!   later causes a gap.
 //! - Outside a full mesh a new server first searches for the others, which delays its first
 //!   requests by 0.2 s. Requests also wait up to [`NODE_PATIENCE`] for the local group server to list the
-//!   topic servers. Publications wait as long for a listed server that is silent.
+//!   topic servers. Publications wait as long for a listed server that is silent. Both timeouts
+//!   usually start with the search, and a busy server first reads its mailbox.
 //! - Publishers wait for a node that makes progress, however slowly. After [`NODE_PATIENCE`]
 //!   without progress they skip it, unless a subscriber there chose [`WhenFull::Wait`].
 //! - A subscriber with a full mailbox misses publications and blocks no other process, unless it
@@ -150,7 +151,7 @@
 //! |---|---|---|
 //! | It makes progress, however slowly. | Publishers wait. | Publishers wait. |
 //! | It makes no progress for 0.7 s. | Publishers skip it until it makes progress. | Publishers wait until its session ends. |
-//! | It is disconnected, or cannot be dialed. | Publishers wait up to 300 ms for a relayed reply, then skip it. If the overlay has dropped the session, they first relay for 400 ms more. | Publishers wait up to 5 s. |
+//! | It is disconnected, or cannot be dialed. | Publishers wait up to 300 ms for a relayed reply, then skip it. If the overlay has dropped the session, they relay after that wait, and skip it after 0.7 s of silence. | Publishers wait up to 5 s. |
 //! | It is reached by relay, and is silent for 0.7 s. | Publishers skip it until it replies. | Publishers wait up to 5 s. |
 //!
 //! Actors and endpoints publish through their node's topic server, which judges progress only by

@@ -413,7 +413,9 @@ impl TopicServer {
     /// Whether publications wait for the interests of a known server.
     fn awaits_interests(&self, now: Instant) -> bool {
         // A busy server must not skip a peer that it has asked late, or whose answer is in its mailbox.
-        let can_skip = !self.search.is_open(self.read_up_to, self.rtt);
+        // If no neighbor has answered, the search itself has already waited for that.
+        let can_skip = !self.search.is_open(self.read_up_to, self.rtt)
+            || self.discovery.direct_peers().next().is_none();
         self.peers.iter().any(|(server, peer)| {
             // Unless the peer is on hold, an exchange with it is in flight or about to begin.
             let is_next = !peer.is_held();

@@ -245,7 +245,7 @@ impl TopicServer {
     }
 
     /// Runs a step of the sweep that tells the forwarders of idle topics how many publications were
-    /// sent. It skips disconnected nodes that may be dead, because relaying to them would flood the
+    /// sent. It skips disconnected nodes that seem dead, because relaying to them would flood the
     /// cluster.
     pub(super) fn sweep(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
