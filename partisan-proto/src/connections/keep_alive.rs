@@ -304,10 +304,7 @@ impl KeepAlive {
     /// Allocates the sequence number of a ping that only measures the round-trip time. A missing
     /// pong does not count as a failed attempt.
     pub(super) fn measure(&mut self, now: Instant) -> u64 {
-        self.last_ping = match self.last_ping.checked_add(1) {
-            Some(next) => next,
-            None => 1,
-        };
+        self.last_ping = self.last_ping.checked_add(1).unwrap_or(1);
         if self.flags & AWAITS_PONG != 0 && now > self.pinged {
             self.flags |= MISSED_PONG;
         }
