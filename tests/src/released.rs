@@ -48,3 +48,8 @@ pub struct Eighth;
 #[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.8/snippets.md")]
 pub struct Ninth;
+
+/// The examples in all documentation of 0.1.9, if they differ from those above.
+#[cfg(feature = "released-programs")]
+#[doc = include_str!("../released/programs/0.1.9/snippets.md")]
+pub struct Tenth;

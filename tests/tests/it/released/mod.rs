@@ -14,7 +14,7 @@ mod state;
 use std::path::PathBuf;
 
 /// The version of each release, and its folder in `tests/released`.
-const RELEASES: [(&str, &str); 9] = [
+const RELEASES: [(&str, &str); 10] = [
     ("0.1.0", ""),
     ("0.1.1", "6578cbd"),
     ("0.1.2", "3029a68"),
@@ -24,6 +24,7 @@ const RELEASES: [(&str, &str); 9] = [
     ("0.1.6", "2a90cd8"),
     ("0.1.7", "78ce41f"),
     ("0.1.8", "fec4ace"),
+    ("0.1.9", "f0eba56"),
 ];
 
 /// The folder with the vectors, conversations and stored state of a release.

@@ -225,6 +225,14 @@ mod ninth {
     mod ring;
 }
 
+/// The example that is new in 0.1.9.
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.9"]
+mod tenth {
+    #[path = "partisan-proto/examples/bare_node.rs"]
+    mod bare_node;
+}
+
 use std::path::Path;
 
 use partisan_sim::services::Sweep;
