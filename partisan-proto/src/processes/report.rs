@@ -265,6 +265,15 @@ pub enum Report {
         /// How many handlers did not finish.
         count: usize,
     },
+    /// The group server has lacked another node's changes for a minute without progress. This is reported once,
+    /// and is among the warnings of the node's overview for as long as it lasts.
+    #[non_exhaustive]
+    DirectoryBehind {
+        /// The name of that node if it is a member, and otherwise its identifier.
+        node: String,
+        /// For how many other nodes the same holds.
+        others: usize,
+    },
 }
 
 impl Report {
@@ -283,6 +292,7 @@ impl Report {
             Self::Unexpected { .. }
             | Self::GraceUsedUp { .. }
             | Self::HandlersCut { .. }
+            | Self::DirectoryBehind { .. }
             | Self::PredecessorLingers { .. }
             | Self::IncompatibleCall { .. }
             | Self::NestedCallTimedOut { .. }
@@ -333,6 +343,7 @@ impl Report {
             Self::TimersDropped { .. } => "timers_dropped",
             Self::ShardMoved { .. } => "shard_moved",
             Self::ShardWaits { .. } => "shard_waits",
+            Self::DirectoryBehind { .. } => "directory_behind",
         }
     }
 
@@ -530,6 +541,7 @@ impl fmt::Display for Report {
                 "a call from {caller:?} to {callee:?} timed out or was canceled; check for a cycle \
                  of calls, because a server that awaits a reply handles no other call"
             ),
+            Self::DirectoryBehind { node, others } => fmt_directory_behind(f, node, *others),
 
             Self::ChildStarted { .. }
             | Self::ChildNotStarted { .. }
@@ -553,6 +565,17 @@ impl fmt::Display for Report {
             | Self::ShardWaits { .. } => self.fmt_keyed(f),
         }
     }
+}
+
+fn fmt_directory_behind(f: &mut fmt::Formatter<'_>, node: &str, others: usize) -> fmt::Result {
+    write!(f, "the groups and cluster names of {node}")?;
+    if others > 0 {
+        write!(f, " and of {others} more")?;
+    }
+    f.write_str(
+        " are outdated on this node, because their changes have not arrived for a minute; check \
+         the links to its peers, and upgrade those that run a release before 0.1.10",
+    )
 }
 
 /// Formats a value with `Debug`, truncated to [`MAX_REPORT_TEXT`] bytes.

@@ -53,7 +53,11 @@ pub(super) struct Discovery {
 
 impl Discovery {
     pub(super) fn is_member(&self, node: NodeId) -> bool {
-        self.members.iter().any(|member| member.spec.id() == node)
+        self.member(node).is_some()
+    }
+
+    pub(super) fn member(&self, node: NodeId) -> Option<&Member> {
+        self.members.iter().find(|member| member.spec.id() == node)
     }
 }
 
@@ -86,10 +90,7 @@ impl GroupServer {
         if self.connected.is_empty() {
             self.suspicions.end_isolation(cx.now(), &mut self.records);
             self.begin_fetching(cx);
-            self.schedule(cx, GREET_DELAY, Task::Greet);
-            if self.catch_up.is_none() {
-                self.begin_catch_up(cx);
-            }
+            self.begin_greeting(cx);
         }
 
         if let Some(catch_up) = &mut self.catch_up {
@@ -108,6 +109,14 @@ impl GroupServer {
             None => {
                 self.schedule(cx, cx.rtt().overlay(GREETING_TIMEOUT), Task::InviteUnknown(node))
             }
+        }
+    }
+
+    /// Schedules the greeting, and begins to catch up.
+    pub(super) fn begin_greeting(&mut self, cx: &mut ActorContext<'_>) {
+        self.schedule(cx, GREET_DELAY, Task::Greet);
+        if self.catch_up.is_none() {
+            self.begin_catch_up(cx);
         }
     }
 
@@ -229,7 +238,7 @@ impl GroupServer {
 
     /// Invites a server to request all records from this one. The invitation carries a new
     /// heartbeat, so that a server before 0.1.3 finds itself behind and reacts in the same way.
-    fn invite(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+    pub(super) fn invite(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         if let Some(own) = self.raise_heartbeat(cx) {
             let from = own.node;
             let known = vec![own];

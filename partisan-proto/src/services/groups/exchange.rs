@@ -25,6 +25,8 @@ use crate::wire::StableHasher;
 pub(super) const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long changes are collected before they are broadcast together.
 pub(super) const BATCH_DELAY: Duration = Duration::from_millis(10);
+/// How long a server waits before it asks again after an answer without progress.
+const REPEAT_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of broadcasts of values after one [`BATCH_DELAY`].
 const MAX_VALUE_BROADCASTS: usize = 16;
 
@@ -49,6 +51,8 @@ pub(super) enum Task {
     ListRestart(NodeId),
     /// Request the changes and values that broadcasts have missed.
     Repair,
+    /// Ask a server for all records again, because its last answer was truncated and brought nothing new.
+    RepeatRequest(NodeId),
     /// Broadcast this node's whole record.
     Greet,
     /// Repeat a search that no server has answered.
@@ -124,6 +128,7 @@ impl GroupServer {
                 }
             }
             Task::Repair => self.repair(cx, None),
+            Task::RepeatRequest(node) => self.request_all(cx, node),
             Task::Greet => self.greet(cx),
             Task::RepeatSearch => self.repeat_search(cx),
             Task::AnswerSearch(node, responders) => self.answer_search(cx, node, responders),
@@ -354,8 +359,9 @@ impl GroupServer {
         if let Some(roster) = &mut self.roster {
             roster.expire(cx.now());
         }
-        let left = self.records.expire(cx.now(), me);
-        self.propagate(cx, left);
+        self.transfers.expire(cx.now());
+        self.invite_lost_peer(cx);
+        self.expire_records(cx);
 
         let others = self.records.states().map(|state| state.node).filter(|node| *node != me);
         let servers = self.neighbors(cx.now()).filter(|node| self.digests.servers.contains(node));
@@ -456,7 +462,8 @@ impl GroupServer {
 
     fn send_comparison(&self, cx: &mut ActorContext<'_>, node: NodeId, mutual: bool) {
         let from = cx.me().node;
-        let known = self.records.states().collect();
+        let known =
+            self.records.states().map(|it| self.gaps.state_to_compare(cx.now(), it)).collect();
         Self::send(cx, node, GroupNews::Compare { from, known, all: true, mutual }.write());
     }
 
@@ -494,7 +501,8 @@ impl GroupServer {
         let has_departed = |state: &RecordState| {
             state.node != me && self.roster.as_ref().is_some_and(|it| it.has_departed(state))
         };
-        let (parts, more) = self.records.newer(known, |state| all && !has_departed(state));
+        let is_offered = |state: &RecordState| all && !has_departed(state);
+        let (parts, more) = self.transfers.answer(cx.now(), &self.records, from, known, is_offered);
         // Answer even if there is nothing new, because a server that is catching up waits for it.
         Self::send(cx, from, GroupNews::Answer { from: me, parts, more }.write());
 
@@ -503,6 +511,16 @@ impl GroupServer {
             && !self.records.lacks_changes(known)
         {
             catch_up.on_compared(cx, from);
+        }
+
+        // Truncated answers do not tell how much is missing.
+        if self.is_repeating_request() {
+            for state in known.iter().filter(|state| state.node != me) {
+                if self.records.lags_behind(state) {
+                    let is_behind = true;
+                    self.note_gap(cx, *state, is_behind);
+                }
+            }
         }
 
         self.send_death_notices(cx, from, known);
@@ -519,7 +537,7 @@ impl GroupServer {
     }
 
     /// Applies the answer to a comparison, and asks for the rest if `more` says that it was
-    /// truncated.
+    /// truncated. Only progress prompts a request at once, so duplicate answers cannot multiply.
     fn on_answer(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -534,12 +552,20 @@ impl GroupServer {
         self.send_death_notices(cx, from, &known);
 
         let has_new_changes = self.records.lacks_changes(&known);
-        let has_skipped = parts.extract_if(.., |part| self.is_dying(cx, &part.state)).count() > 0;
+        parts.retain(|part| !self.is_dying(cx, &part.state));
+        let mut has_progress = false;
         for part in parts {
             let node = part.state.node;
             if self.apply(cx, part) {
                 self.gaps.on_progress(cx.now(), node, more);
+                has_progress = true;
             }
+        }
+
+        let mut is_complete = !more;
+        for state in known.iter().filter(|state| self.records.lags_behind(state)) {
+            self.gaps.on_withheld(state.node, from);
+            is_complete = false;
         }
         self.renew_suspicions(cx);
         if has_new_changes {
@@ -547,21 +573,25 @@ impl GroupServer {
         }
 
         match &mut self.catch_up {
-            Some(catch_up) if !more => catch_up.on_compared(cx, from),
-            Some(catch_up) if has_new_changes && !self.records.lacks_changes(&known) => {
-                catch_up.on_progress(cx.now());
-            }
-            // A duplicate answer to a repeated request. The first answer has already triggered the
-            // next request.
-            Some(_) if !has_new_changes => return,
+            Some(catch_up) if is_complete => catch_up.on_compared(cx, from),
+            Some(catch_up) if has_progress => catch_up.on_progress(cx.now()),
             _ => {}
         }
 
-        // Stop at a record that this server rejects or skips, because the peer would send it again
-        // at once. The next periodic comparison fetches the rest.
-        if more && !has_skipped && known.iter().all(|state| self.records.can_keep(state)) {
-            self.request_all(cx, from);
+        // The peer would keep sending a record that this server rejects. The next periodic comparison
+        // fetches the rest.
+        if !more || !known.iter().all(|state| self.records.can_keep(state)) {
+            return;
         }
+        if has_progress {
+            self.request_all(cx, from);
+        } else if !self.is_repeating_request() {
+            self.set_timer(cx, REPEAT_DELAY, Task::RepeatRequest(from));
+        }
+    }
+
+    fn is_repeating_request(&self) -> bool {
+        self.timers.values().any(|task| matches!(task, Task::RepeatRequest(_)))
     }
 }
 

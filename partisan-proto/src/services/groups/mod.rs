@@ -45,6 +45,10 @@
 //! so the protocol works with every membership manager. A start, a join or a crash costs a few
 //! broadcasts.
 //!
+//! A leave is kept as a tombstone for ten minutes. A replica that may have missed an expired one gets a
+//! *snapshot*: the whole record, in pages of 1,024 changes. It keeps its members meanwhile, and drops those
+//! that the pages omit. A server asks for the next page only after progress, and otherwise backs off.
+//!
 //! **Invariants, and why replicas converge.**
 //!
 //! - Each record has a single writer, and replicas apply its changes in order. So there are no
@@ -53,6 +57,8 @@
 //!   with an older heartbeat cannot revive a dead one.
 //! - A restarted server raises its [term](ServerRun::term) above any record that would hide its
 //!   own, even if its clock went back.
+//! - A server keeps inviting a connected peer that it has declared dead, as long as that peer runs a
+//!   server. So nodes that have stood still together find each other again.
 //!
 //! # Guarantees and limits
 //!
@@ -161,6 +167,7 @@ mod exchange;
 mod fanout;
 mod first_reads;
 mod followers;
+mod lost_peers;
 mod members;
 mod messages;
 mod probes;
@@ -174,6 +181,7 @@ mod server;
 mod suspicion;
 #[cfg(test)]
 mod tests;
+mod transfers;
 mod values;
 mod watchers;
 
@@ -356,8 +364,7 @@ pub struct RecordPart {
     pub state: RecordState,
     /// The version that a replica must have reached to apply these changes.
     pub after: u64,
-    /// Whether the receiver must discard its replica first, because this part starts a full
-    /// snapshot.
+    /// Whether this part starts a full snapshot, which replaces a replica that is behind it.
     pub anew: bool,
     /// The changes with their versions. Superseded changes are omitted.
     pub changes: Vec<(u64, RecordChange)>,

@@ -5,9 +5,9 @@
 
 use alloc::vec::Vec;
 use core::hash::Hasher;
-use core::ops::Bound::{Excluded, Unbounded};
+use core::ops::Bound::{Excluded, Included, Unbounded};
 
-use super::messages::is_gossip_name;
+use super::messages::{is_gossip_name, values_name};
 use super::{Place, RecordChange, RecordPart, RecordState, ServerRun};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessId, ProcessName, Serial};
@@ -16,9 +16,9 @@ use crate::wire::StableHasher;
 /// How long a heartbeat may stand still before its node is declared dead. Heartbeats spread by
 /// gossip, which takes a minute in large clusters.
 const MAX_SILENCE: Duration = Duration::from_secs(180);
-/// How long the tombstones of leaves and of dead nodes are kept. This exceeds [`MAX_SILENCE`], so a
-/// server that has missed a tombstone for this long has already dropped the whole record.
-const TOMBSTONE_TTL: Duration = Duration::from_secs(600);
+/// How long the tombstones of leaves and of dead nodes are kept. A replica that has missed an expired
+/// leave, because its machine was suspended, needs a [snapshot](super::transfers).
+pub(super) const TOMBSTONE_TTL: Duration = Duration::from_secs(600);
 /// For how long a departure counts as recent. It exceeds [`MAX_SILENCE`], and is twice the default `cache.age`.
 pub(super) const DEPARTED_TTL: Duration = Duration::from_secs(240);
 /// The maximum number of changes in one message.
@@ -38,12 +38,16 @@ pub(super) struct Records {
 
 /// The record of one node.
 #[derive(Debug)]
-struct Record {
+pub(super) struct Record {
     state: RecordState,
-    /// The joins that are still in effect and the tombstones of leaves, by version.
+    /// The joins that are still in effect and the tombstones of leaves, by version. After a rewind, the joins
+    /// above the record's version wait for the snapshot to confirm them.
     changes: OrderedMap<u64, (RecordChange, Instant)>,
-    /// The version of the newest tombstone that has expired.
+    /// The version of the newest tombstone that has expired, or may have.
     expired_version: u64,
+    /// Whether the replica comes from a snapshot, and has not been level with its owner since. A snapshot does not
+    /// say which tombstones have expired, so any version that it skips may be one.
+    is_loading: bool,
     /// When the heartbeat last grew, or when the node was declared dead.
     heartbeat_at: Instant,
     /// The highest heartbeat that has come from the node itself, or has revived it.
@@ -83,6 +87,7 @@ impl Record {
             state,
             changes,
             expired_version: 0,
+            is_loading: true,
             heartbeat_at: now,
             proven_beat: 0,
             could_gossip: false,
@@ -92,25 +97,52 @@ impl Record {
         }
     }
 
-    /// The changes that a replica in the state `known` lacks, limited to `room` changes.
-    fn part(&self, known: Option<&RecordState>, room: usize) -> RecordPart {
-        let known = known.filter(|known| known.server == self.state.server);
-        let version = known.map_or(0, |known| known.version);
-        // The replica may have missed a leave whose tombstone has expired, so it needs a full
-        // snapshot.
-        let anew = version > 0 && version < self.expired_version;
-        let after = if anew { 0 } else { version };
+    pub(super) const fn state(&self) -> RecordState {
+        self.state
+    }
 
-        let later = after.checked_add(1).into_iter().flat_map(|next| self.changes.range(next..));
-        let changes: Vec<_> =
-            later.take(room).map(|(number, (change, _))| (*number, change.clone())).collect();
+    pub(super) const fn expired_version(&self) -> u64 {
+        self.expired_version
+    }
 
-        // A part that may be truncated claims only the version of its last change.
+    /// The first `room` changes after a version. If more follow, it claims only the version of its last change.
+    pub(super) fn page(&self, after: u64, room: usize) -> RecordPart {
+        let mut later = self.between(after, self.state.version);
+        let changes = later.by_ref().take(room).map(|(number, change)| (number, change.clone()));
+        let changes: Vec<_> = changes.collect();
+
         let mut state = self.state;
-        if let Some((last, _)) = changes.last().filter(|_| changes.len() == room) {
-            state.version = *last;
+        if later.next().is_some() {
+            state.version = changes.last().map_or(after, |(last, _)| *last);
         }
-        RecordPart { state, after, anew, changes }
+        RecordPart { state, after, anew: false, changes }
+    }
+
+    /// The changes after one version, up to and including another.
+    fn between(&self, after: u64, last: u64) -> impl Iterator<Item = (u64, &RecordChange)> {
+        let range = (after < last).then(|| self.changes.range((Excluded(after), Included(last))));
+        range.into_iter().flatten().map(|(number, (change, _))| (*number, change))
+    }
+
+    /// Goes back to version zero, but keeps the members, so that followers hear nothing about those that stay.
+    fn rewind(&mut self) {
+        self.state.version = 0;
+        self.expired_version = 0;
+        self.changes.retain(|_, (change, _)| change.joined);
+    }
+
+    /// Moves on to a version, past those for which no change has come.
+    fn skip_to(&mut self, version: u64) {
+        if version > self.state.version {
+            self.state.version = version;
+            if self.is_loading {
+                self.expired_version = version;
+            }
+        }
+    }
+
+    fn process(&self, serial: Serial) -> ProcessId {
+        ProcessId { node: self.state.node, birth: self.state.server.birth, serial }
     }
 }
 
@@ -158,9 +190,14 @@ impl Records {
         (version, change): (u64, RecordChange),
         now: Instant,
     ) -> Option<Change> {
-        let RecordState { node, server: ServerRun { birth, .. }, .. } = record.state;
-        let process = ProcessId { node, birth, serial: change.process };
+        let process = record.process(change.process);
         let key = (change.place.clone(), process);
+        // After a rewind, the replica may know a later join of this member already.
+        if joined.get(&key).is_some_and(|later| *later > version) {
+            let is_tombstone = !change.joined;
+            record.changes.extend(is_tombstone.then_some((version, (change, now))));
+            return None;
+        }
         let before = match change.joined {
             true => joined.insert(key, version),
             false => joined.remove(&key),
@@ -182,7 +219,7 @@ impl Records {
 
     /// Applies a part of another node's record.
     pub(super) fn apply(&mut self, now: Instant, part: RecordPart) -> Outcome {
-        let RecordPart { state, after, anew, changes } = part;
+        let state = part.state;
         let mut outcome = Outcome::default();
 
         let known = self.by_node.get(&state.node).map(|record| record.state.server);
@@ -212,25 +249,52 @@ impl Records {
             return outcome;
         }
 
-        if anew && state.version > record.state.version {
-            outcome.changes.extend(self.clear(state.node));
+        let is_ahead = state.version > record.state.version;
+        if is_ahead && part.anew && part.after > 0 {
+            record.rewind();
         }
-        let Some(record) = self.by_node.get_mut(&state.node) else { return outcome };
         // This part has overtaken an earlier one, or that one was lost.
-        if after > record.state.version {
+        if part.after > record.state.version {
             outcome.is_behind = true;
             return outcome;
         }
 
-        for (version, change) in changes {
+        record.is_loading |= is_ahead && part.after == 0;
+        outcome.changes.extend(Self::drop_omitted(&mut self.joined, record, &part));
+        for (version, change) in part.changes {
             if version > record.state.version && version <= state.version {
+                record.skip_to(version - 1);
                 record.state.version = version;
                 let applied = Self::apply_change(&mut self.joined, record, (version, change), now);
                 outcome.changes.extend(applied);
             }
         }
-        record.state.version = record.state.version.max(state.version);
+        record.skip_to(state.version);
         outcome
+    }
+
+    /// Removes the members whose joins a part covers but omits. They have left, and the tombstone may have expired.
+    fn drop_omitted(
+        joined: &mut OrderedMap<(Place, ProcessId), u64>,
+        record: &mut Record,
+        part: &RecordPart,
+    ) -> Vec<Change> {
+        let is_omitted = |&(version, change): &(u64, &RecordChange)| {
+            change.joined
+                && part.changes.binary_search_by_key(&version, |(listed, _)| *listed).is_err()
+                // This marker never leaves. It only moves to a later version.
+                && change.place != values_name(part.state.node)
+        };
+        let omitted = record.between(part.after, part.state.version).filter(is_omitted);
+        let omitted = Vec::from_iter(omitted.map(|(version, _)| version));
+
+        let left = omitted.into_iter().filter_map(|version| {
+            let (RecordChange { place, process, .. }, _) = record.changes.remove(&version)?;
+            let process = record.process(process);
+            joined.remove(&(place.clone(), process));
+            Some(Change { place, process, joined: false })
+        });
+        left.collect()
     }
 
     /// Removes the processes of a node from all groups, and what is known of its record.
@@ -419,6 +483,7 @@ impl Records {
             && record.state.server == state.server
         {
             record.proven_beat = record.proven_beat.max(state.beat);
+            record.is_loading &= record.state.version < state.version;
         }
     }
 
@@ -475,7 +540,12 @@ impl Records {
 
     /// The state of each live node's record, sorted by node.
     pub(super) fn states(&self) -> impl Iterator<Item = RecordState> + Clone {
-        self.by_node.values().filter(|record| !record.is_dead).map(|record| record.state)
+        self.live().map(Record::state)
+    }
+
+    /// The record of each live node, sorted by node.
+    pub(super) fn live(&self) -> impl Iterator<Item = &Record> + Clone {
+        self.by_node.values().filter(|record| !record.is_dead)
     }
 
     /// A hash of the servers in [`Records::states`], which is the same on every machine.
@@ -509,35 +579,6 @@ impl Records {
         ring.filter(|(_, record)| !record.is_dead).map(|(other, _)| *other)
     }
 
-    /// The changes that another server lacks, and whether more remain than fit into one message.
-    /// `theirs` must be sorted by node. Of the records that are not in it, `is_offered` selects some.
-    pub(super) fn newer(
-        &self,
-        theirs: &[RecordState],
-        is_offered: impl Fn(&RecordState) -> bool,
-    ) -> (Vec<RecordPart>, bool) {
-        let mut parts = Vec::new();
-        let mut room = MAX_CHANGES;
-        for record in self.by_node.values().filter(|record| !record.is_dead) {
-            let known = theirs.binary_search_by_key(&record.state.node, |known| known.node);
-            let known = known.ok().map(|place| &theirs[place]);
-            let newer = match known {
-                Some(known) => is_newer(&record.state, known),
-                None => is_offered(&record.state),
-            };
-            if !newer {
-                continue;
-            }
-            if room == 0 {
-                return (parts, true);
-            }
-            let part = record.part(known, room);
-            room -= part.changes.len();
-            parts.push(part);
-        }
-        (parts, room == 0)
-    }
-
     /// Whether another server knows more than this one about any node.
     pub(super) fn is_behind(&self, theirs: &[RecordState]) -> bool {
         let own = |node| self.by_node.get(&node).map(|record| &record.state);
@@ -552,11 +593,22 @@ impl Records {
         })
     }
 
-    /// The changes of this node after a version, for a broadcast.
+    /// Whether the replica of a live node has not reached the version in this state.
+    pub(super) fn lags_behind(&self, state: &RecordState) -> bool {
+        self.state(state.node)
+            .is_some_and(|it| it.server == state.server && it.version < state.version)
+    }
+
+    /// The changes of this node after a version, for a broadcast. If that takes a snapshot of several pages, it is
+    /// only the state, and each replica fetches what it lacks.
     pub(super) fn since(&self, me: NodeId, version: u64) -> Option<RecordPart> {
         let record = self.by_node.get(&me)?;
-        let known = RecordState { version, ..record.state };
-        Some(record.part(Some(&known), MAX_CHANGES))
+        if version >= record.expired_version {
+            return Some(record.page(version, MAX_CHANGES));
+        }
+        let snapshot = RecordPart { anew: version > 0, ..record.page(0, MAX_CHANGES) };
+        let is_whole = snapshot.state == record.state;
+        Some(if is_whole { snapshot } else { RecordPart::empty(record.state) })
     }
 
     /// The processes that joined a place, by their identifiers.
@@ -632,7 +684,7 @@ pub(super) fn is_no_fresher(state: &RecordState, than: &RecordState) -> bool {
 
 /// Whether `one` has anything that `other` lacks: a later run of the server, or within one run a
 /// higher version or heartbeat. So each of two states can be newer than the other.
-fn is_newer(one: &RecordState, other: &RecordState) -> bool {
+pub(super) fn is_newer(one: &RecordState, other: &RecordState) -> bool {
     let key = |state: &RecordState| (state.server, state.version, state.beat);
     match one.server == other.server {
         true => one.version > other.version || one.beat > other.beat,

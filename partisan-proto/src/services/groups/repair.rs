@@ -4,13 +4,18 @@
 //! round-robin, about all owners in one message. It avoids asking an owner through a relay, because
 //! the relay may flood the request and every node may have the same gap. That is only the fallback
 //! for when a peer cannot serve the data, because it runs no group server or one before 0.1.3.
+//!
+//! If the owner's answers bring no progress, the neighbors get every second request. After a minute without
+//! progress, the server warns.
 
+use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use super::exchange::{Task, next_in_turn};
 use super::messages::{MemberMessage, NodeValues, ValuesRequest};
 use super::{GroupServer, RecordState};
 use crate::processes::ActorContext;
+use crate::processes::behaviour::Report;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, NodeId};
 
@@ -20,6 +25,12 @@ const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// One request in this many may go to an owner that is not directly connected.
 const RELAY_EVERY: u32 = 4;
+/// After this many requests without progress, other servers are asked too.
+const MAX_ATTEMPTS_ALONE: u32 = 4;
+/// How long a replica may make no progress before comparisons skip it.
+const SKIP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a replica may make no progress before the server warns.
+const WARNING_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of owners in one request about values.
 const MAX_OWNERS: usize = 256;
 
@@ -29,6 +40,8 @@ pub(super) struct Gaps {
     by_node: OrderedMap<NodeId, Gap>,
     /// The neighbor that was asked last.
     asked: Option<NodeId>,
+    /// Whether the server has warned, and has not caught up since.
+    has_warned: bool,
 }
 
 /// The repair of one incomplete replica.
@@ -40,6 +53,11 @@ struct Gap {
     due: Instant,
     /// The requests since the last progress.
     attempts: u32,
+    /// When the gap opened, or last shrank.
+    progress_at: Instant,
+    /// A server that has answered without the changes. It [begins a snapshot](super::transfers) if it is asked
+    /// again.
+    withheld_by: Option<NodeId>,
 }
 
 /// The owners about which one server is asked.
@@ -56,7 +74,34 @@ impl Gaps {
         if let Some(gap) = self.by_node.get_mut(&node) {
             gap.due = if expects_more { now + MIN_BACKOFF } else { now };
             gap.attempts = 0;
+            gap.progress_at = now;
+            gap.withheld_by = None;
         }
+    }
+
+    pub(super) fn on_withheld(&mut self, node: NodeId, by: NodeId) {
+        if let Some(gap) = self.by_node.get_mut(&node) {
+            gap.withheld_by.get_or_insert(by);
+        }
+    }
+
+    /// The state to list for a replica in a comparison of all records. A stuck one claims the version that it
+    /// wants, because a server before 0.1.10 would fill each answer with the same page, and omit the later records.
+    pub(super) fn state_to_compare(&self, now: Instant, own: RecordState) -> RecordState {
+        let gap = self.by_node.get(&own.node).filter(|gap| gap.wanted.server == own.server);
+        let stuck = gap.filter(|gap| gap.is_stuck(now, SKIP_TIMEOUT));
+        stuck.map_or(own, |gap| RecordState { version: gap.wanted.version.max(own.version), ..own })
+    }
+}
+
+impl Gap {
+    const fn new(now: Instant, wanted: RecordState, due: Instant) -> Self {
+        Self { wanted, due, attempts: 0, progress_at: now, withheld_by: None }
+    }
+
+    /// Whether requests have brought nothing for this long. The time alone could be a pause of this node.
+    fn is_stuck(&self, now: Instant, span: Duration) -> bool {
+        self.attempts > MAX_ATTEMPTS_ALONE && now.since(self.progress_at) >= span
     }
 }
 
@@ -76,8 +121,8 @@ impl GroupServer {
         // Values are broadcast right after their changes, so they are probably still in flight.
         let expects_more = !is_behind && self.records.can_gossip(state.node);
         let due = if expects_more { cx.now() + MIN_BACKOFF } else { cx.now() };
-        let gap =
-            self.gaps.by_node.entry(state.node).or_insert(Gap { wanted: state, due, attempts: 0 });
+        let new = Gap::new(cx.now(), state, due);
+        let gap = self.gaps.by_node.entry(state.node).or_insert(new);
         if (state.server, state.version) > (gap.wanted.server, gap.wanted.version) {
             gap.wanted = state;
         }
@@ -104,10 +149,26 @@ impl GroupServer {
         if !self.gaps.by_node.is_empty() {
             self.schedule(cx, MIN_BACKOFF, Task::Repair);
         }
+
+        let report = self.lag_report(cx.now());
+        let has_warned = core::mem::replace(&mut self.gaps.has_warned, report.is_some());
+        if let Some(report) = report.filter(|_| !has_warned) {
+            cx.report(report);
+        }
+    }
+
+    /// The warning about the replicas that have long made no progress, if there are any.
+    pub(super) fn lag_report(&self, now: Instant) -> Option<Report> {
+        let mut stuck =
+            self.gaps.by_node.iter().filter(|(_, gap)| gap.is_stuck(now, WARNING_TIMEOUT));
+        let (&first, _) = stuck.next()?;
+        let name = self.discovery.member(first).map(|member| member.spec.name().to_string());
+        let node = name.unwrap_or_else(|| first.to_string());
+        Some(Report::DirectoryBehind { node, others: stuck.count() })
     }
 
     /// Chooses whom to ask about each gap that is due, and groups the requests by that node. It
-    /// prefers `source`, then a connected owner, then the next neighbor.
+    /// prefers `source`, then the [best peer](Self::best_peer), then the next neighbor.
     fn due_requests(
         &mut self,
         cx: &ActorContext<'_>,
@@ -128,7 +189,6 @@ impl GroupServer {
 
         let has_peer_without_gossip = !self.connected.keys().all(can_gossip);
         let neighbor = next_in_turn(me, self.gaps.asked, self.neighbors(now).filter(can_gossip));
-        self.gaps.asked = neighbor;
 
         for node in due {
             let Some((lacks_changes, values, attempts)) = self.next_attempt(cx, node) else {
@@ -136,7 +196,10 @@ impl GroupServer {
             };
             let can_others_serve = lacks_changes || self.records.can_gossip(node);
             let connected_owner = self.is_settled(now, node).then_some(node);
-            let to = match (can_others_serve, source.or(connected_owner), neighbor) {
+            let is_neighbors_turn =
+                neighbor.is_some() && attempts > MAX_ATTEMPTS_ALONE && attempts % 2 == 1;
+            let best_peer = self.best_peer(now, node).filter(|_| !is_neighbors_turn);
+            let to = match (can_others_serve, source.or(best_peer), neighbor) {
                 // A server that is known to have the data.
                 (true, Some(server), _) => Some(server),
                 // The data may be stuck behind a peer that cannot gossip, so try the owner now and
@@ -156,7 +219,17 @@ impl GroupServer {
                 requests.values.extend(values.map(|asked| (node, asked)));
             }
         }
+
+        if neighbor.is_some_and(|neighbor| by_responder.contains_key(&neighbor)) {
+            self.gaps.asked = neighbor;
+        }
         by_responder
+    }
+
+    /// The connected server that is about to begin a snapshot of a node's record, or else that node itself.
+    fn best_peer(&self, now: Instant, node: NodeId) -> Option<NodeId> {
+        let withheld_by = self.gaps.by_node.get(&node).and_then(|gap| gap.withheld_by);
+        withheld_by.into_iter().chain([node]).find(|peer| self.is_settled(now, *peer))
     }
 
     /// Counts an attempt to repair a node's replica. Returns whether changes are missing, the
@@ -168,10 +241,7 @@ impl GroupServer {
         node: NodeId,
     ) -> Option<(bool, Option<ValuesRequest>, u32)> {
         let gap = self.gaps.by_node.get_mut(&node)?;
-        let is_behind = |state: RecordState| {
-            state.server == gap.wanted.server && state.version < gap.wanted.version
-        };
-        let lacks_changes = self.records.state(node).is_some_and(is_behind);
+        let lacks_changes = self.records.lags_behind(&gap.wanted);
         let values = self.values.request(&self.records, node).filter(|_| !lacks_changes);
         if !lacks_changes && values.is_none() {
             self.gaps.by_node.remove(&node);

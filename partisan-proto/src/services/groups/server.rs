@@ -6,6 +6,7 @@
 //! its node.
 
 use alloc::boxed::Box;
+use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -16,6 +17,7 @@ use super::discovery::Discovery;
 use super::exchange::{BATCH_DELAY, COMPARE_INTERVAL, Task};
 use super::first_reads::{FirstReads, Read};
 use super::followers::Followers;
+use super::lost_peers::LostPeers;
 use super::messages::{
     GroupDigest, MemberMessage, NodeValues, forwarder_name, gossip_name, offers_name,
 };
@@ -27,6 +29,7 @@ use super::roll_call::{self, RollCall};
 use super::roster::{ROSTER_GROUP, Roster};
 use super::sending::{Forwarders, offer_to_all};
 use super::suspicion::Suspicions;
+use super::transfers::Transfers;
 use super::values::{Member, Values};
 use super::watchers::Watchers;
 use super::{
@@ -88,6 +91,8 @@ pub struct GroupServer {
     /// Whether the overlay is not a full mesh.
     pub(super) is_partial: bool,
     pub(super) gaps: Gaps,
+    pub(super) transfers: Transfers,
+    pub(super) lost_peers: LostPeers,
     pub(super) first_reads: FirstReads,
     enlisted: Enlisted,
     /// `None` unless the roster is on.
@@ -639,7 +644,7 @@ impl GenServer for GroupServer {
         Next::Wait
     }
 
-    fn inspect(&self, _: Instant, overview: &mut Overview) {
+    fn inspect(&self, now: Instant, overview: &mut Overview) {
         let mut groups = Groups::new(self.counts(), self.sizes.all());
         // Escaped names are shown as the application wrote them.
         for group in &mut groups.largest {
@@ -649,6 +654,7 @@ impl GenServer for GroupServer {
             }
         }
         overview.groups = Some(groups);
+        overview.warnings.extend(self.lag_report(now).map(|report| report.to_string()));
     }
 
     /// Declares this node dead, so that the others remove its members without waiting for a
@@ -676,6 +682,7 @@ impl GenServer for GroupServer {
                 if let Some(catch_up) = &mut self.catch_up {
                     catch_up.on_down(target.node(), number);
                 }
+                self.lost_peers.on_down(target.node(), number);
                 self.on_process_end(cx, number);
                 if let Some((group, forwarder)) = self.forwarders.on_down(number) {
                     self.withdraw_forwarder(cx, &group, forwarder);

@@ -70,8 +70,7 @@ impl Replica {
     }
 
     fn learn_members(&mut self, owner: &Self) {
-        let known: Vec<_> = self.records.states().collect();
-        for part in owner.records.newer(&known, |_| true).0 {
+        for part in answer(&owner.records, &self.records).0 {
             self.records
                 .apply(at(0), part)
                 .changes

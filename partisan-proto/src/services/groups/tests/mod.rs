@@ -4,6 +4,7 @@ mod earlier;
 mod members;
 mod names;
 mod outages;
+mod snapshots;
 mod suspicions;
 
 use alloc::collections::BTreeSet;
@@ -12,6 +13,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::records::{Change, MAX_CHANGES, Outcome, Records};
+use super::transfers::Transfers;
 use super::*;
 use crate::interface::ProcessAct;
 use crate::processes::behaviour::{ServerProcess, ServerRef};
@@ -40,10 +42,15 @@ fn known(records: &Records) -> Vec<RecordState> {
     records.states().collect()
 }
 
+/// The parts with which `from` answers a first request of `to`.
+fn answer(from: &Records, to: &Records) -> (Vec<RecordPart>, bool) {
+    Transfers::default().answer(at(0), from, NodeId::from_u64(0), &known(to), |_| true)
+}
+
 /// Transfers to `to` the changes that it lacks. Returns the number of replies that this takes.
 fn catch_up(now: Instant, from: &Records, to: &mut Records) -> usize {
     for answers in 1.. {
-        let (parts, more) = from.newer(&known(to), |_| true);
+        let (parts, more) = answer(from, to);
         for part in parts {
             assert!(!to.apply(now, part).is_behind);
         }
@@ -139,7 +146,7 @@ fn a_server_that_missed_pruned_changes_gets_the_whole_record() {
     // By now, the owner has pruned the tombstone of the leave.
     one.expire(at(700), me);
 
-    let part = &one.newer(&known(&other), |_| true).0[0];
+    let part = &answer(&one, &other).0[0];
     assert!(part.anew);
     catch_up(at(700), &one, &mut other);
     assert_eq!(other.processes(me, name("a")), [process(1, 8)]);
@@ -265,6 +272,7 @@ fn a_reply_about_a_lost_node_is_corrected_before_the_next_request() {
         server.message(ServerRef::<GroupServer>::write_cast(&news).unwrap());
         server.run();
     }
+    server.advance(Duration::from_secs(1));
 
     let sends = server.take_effects().into_iter().filter_map(|effect| match effect {
         Effect::Send(send) => Some((send.to, send.payload)),

@@ -1,0 +1,296 @@
+//! Snapshots of several pages, and servers that stay behind.
+
+use alloc::string::ToString;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::processes::Actor;
+use crate::processes::behaviour::Report;
+use crate::processes::overview::Overview;
+
+const OWNER: NodeId = NodeId::from_u64(5);
+const REQUESTER: NodeId = NodeId::from_u64(2);
+const PAGE: u64 = MAX_CHANGES as u64;
+const SECOND: Duration = Duration::from_secs(1);
+/// A time at which the tombstones of the time zero have expired.
+const OLD: u64 = 700;
+
+/// An owner with this many members.
+fn owner(members: u64) -> Records {
+    let mut owner = records(5);
+    (0..members).for_each(|serial| _ = owner.change(at(0), &change("a", process(5, serial), true)));
+    owner
+}
+
+/// Lets members leave, and their tombstones expire.
+fn leave_long_ago(owner: &mut Records, serials: &[u64]) {
+    serials.iter().for_each(|it| _ = owner.change(at(0), &change("a", process(5, *it), false)));
+    owner.expire(at(OLD), OWNER);
+}
+
+fn members(records: &Records) -> Vec<ProcessId> {
+    records.processes(OWNER, name("a"))
+}
+
+/// A server that answers requests.
+struct Source {
+    records: Records,
+    transfers: Transfers,
+}
+
+impl Source {
+    fn new(records: Records) -> Self {
+        Self { records, transfers: Transfers::default() }
+    }
+
+    fn answer(&mut self, seconds: u64, known: &[RecordState]) -> Vec<RecordPart> {
+        let is_offered = |state: &RecordState| state.node == OWNER;
+        self.transfers.answer(at(seconds), &self.records, REQUESTER, known, is_offered).0
+    }
+
+    /// Answers one request in each of these seconds. Returns the changes that the replica reports.
+    fn serve(&mut self, seconds: core::ops::Range<u64>, replica: &mut Records) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for second in seconds {
+            for part in self.answer(second, &known(replica)) {
+                assert!(part.changes.len() <= MAX_CHANGES);
+                changes.extend(replica.apply(at(second), part).changes);
+            }
+        }
+        changes
+    }
+}
+
+/// A replica as servers before 0.1.10 keep it. They know no rewind, and ignore what a part omits.
+#[derive(Default)]
+struct EarlierReplica {
+    version: u64,
+    members: BTreeSet<Serial>,
+}
+
+impl EarlierReplica {
+    fn apply(&mut self, part: RecordPart) {
+        if part.anew && part.state.version > self.version {
+            *self = Self::default();
+        }
+        if part.after > self.version {
+            return;
+        }
+        for (_, change) in part.changes.into_iter().filter(|(version, _)| *version > self.version) {
+            match change.joined {
+                true => self.members.insert(change.process),
+                false => self.members.remove(&change.process),
+            };
+        }
+        self.version = self.version.max(part.state.version);
+    }
+}
+
+#[test]
+fn a_new_replica_gets_each_page_of_an_old_record_once() {
+    let mut source = Source::new(owner(3 * PAGE));
+    leave_long_ago(&mut source.records, &[7]);
+    let mut replica = records(2);
+
+    assert_eq!(source.serve(0..3, &mut replica).len() as u64, 3 * PAGE - 1);
+    assert_eq!(replica.state(OWNER), source.records.state(OWNER));
+}
+
+#[test]
+fn a_stale_replica_reports_only_the_members_that_have_left() {
+    let mut source = Source::new(owner(3 * PAGE));
+    let mut replica = records(2);
+    source.serve(0..3, &mut replica);
+    let gone = [7, 2 * PAGE, 3 * PAGE - 1];
+    leave_long_ago(&mut source.records, &gone);
+
+    let changes = source.serve(OLD..OLD + 4, &mut replica);
+    assert_eq!(changes, gone.map(|serial| change("a", process(5, serial), false)));
+    assert_eq!(replica.state(OWNER), source.records.state(OWNER));
+}
+
+#[test]
+fn a_replica_from_a_snapshot_passes_on_the_leaves_that_had_expired() {
+    let mut source = Source::new(owner(3));
+    let mut stale = records(2);
+    source.serve(0..1, &mut stale);
+    leave_long_ago(&mut source.records, &[1]);
+    source.records.change(at(OLD), &change("a", process(5, 9), true));
+    let mut restarted = records(3);
+    source.serve(OLD..OLD + 1, &mut restarted);
+
+    let changes = Source::new(restarted).serve(OLD..OLD + 1, &mut stale);
+    assert_eq!(changes, [change("a", process(5, 1), false), change("a", process(5, 9), true)]);
+}
+
+#[test]
+fn a_second_source_rewinds_only_a_replica_that_stands_still_and_ever_more_rarely() {
+    let [mut first, mut second] = [(); 2].map(|()| Source::new(owner(9 * PAGE)));
+    [&mut first, &mut second].map(|it| leave_long_ago(&mut it.records, &[7]));
+    let mut replica = records(2);
+    for now in 0..5 {
+        first.serve(now..now + 1, &mut replica);
+        assert_eq!(second.answer(now, &known(&replica))[0].changes, []);
+    }
+
+    // All these answers are lost.
+    let rewinds = (5..30).filter(|now| second.answer(*now, &known(&replica))[0].anew);
+    assert_eq!(Vec::from_iter(rewinds), [5, 8, 13, 22]);
+}
+
+#[test]
+fn a_broadcast_never_carries_a_part_of_a_snapshot() {
+    let mut owner = owner(2 * PAGE);
+    leave_long_ago(&mut owner, &[7]);
+    let empty = owner.state(OWNER).map(RecordPart::empty);
+    assert_eq!([0, PAGE].map(|version| owner.since(OWNER, version)), [empty.clone(), empty]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(12))]
+
+    /// A replica of this release and an earlier one have stopped at the same version.
+    #[test]
+    fn stale_replicas_converge_although_answers_are_lost(
+        version in prop_oneof![0..3 * PAGE, PAGE - 2..PAGE + 3],
+        gone in prop::collection::vec(prop_oneof![0..3 * PAGE, 0..PAGE], 1..4),
+        losses in prop::collection::vec(any::<bool>(), 6),
+    ) {
+        let mut replica = records(2);
+        let mut earlier = EarlierReplica::default();
+        let mut young = Source::new(owner(version));
+        for part in (0..3).flat_map(|page| young.records.since(OWNER, page * PAGE)) {
+            replica.apply(at(0), part.clone());
+            earlier.apply(part);
+        }
+        young.records = owner(3 * PAGE);
+        leave_long_ago(&mut young.records, &gone);
+
+        let mut source = young;
+        for (now, is_lost) in (OLD..OLD + 40).zip(losses.into_iter().chain([false; 40])) {
+            let state = replica.state(OWNER).unwrap();
+            prop_assert_eq!(state.version, earlier.version);
+            for part in source.answer(now, &[state]).into_iter().filter(|_| !is_lost) {
+                replica.apply(at(now), part.clone());
+                earlier.apply(part);
+            }
+        }
+        let expected = members(&source.records);
+        prop_assert!(earlier.members.into_iter().eq(expected.iter().map(|it| it.serial)));
+        prop_assert_eq!(members(&replica), expected);
+    }
+}
+
+/// Answers each request as an owner before 0.1.10 does, with the first page. Returns the number of pages.
+fn answer_with_first_page(
+    server: &mut Server,
+    owner: &mut Records,
+    reports: &mut Vec<Report>,
+) -> usize {
+    owner.raise_heartbeat(at(0), OWNER);
+    let state = owner.state(OWNER).unwrap();
+    let first_page = owner.live().next().unwrap().page(0, MAX_CHANGES);
+    let mut pages = 0;
+    for effect in server.take_effects() {
+        let request = match effect {
+            Effect::Send(send) => ServerRef::<GroupServer>::read_cast(&send.payload).ok(),
+            Effect::Report(report) => {
+                reports.push(*report);
+                continue;
+            }
+            _ => None,
+        };
+        let Some(GroupNews::Compare { known, mutual, .. }) = request else { continue };
+        let version = known.iter().find(|it| it.node == OWNER).map_or(0, |it| it.version);
+        if version < state.version {
+            let parts = vec![RecordPart { anew: version > 0, ..first_page.clone() }];
+            // The network duplicates it.
+            (0..2).for_each(|_| {
+                server.message(
+                    GroupNews::Answer { from: OWNER, parts: parts.clone(), more: true }.write(),
+                )
+            });
+            pages += 1;
+        }
+        if mutual {
+            server.message(
+                GroupNews::Compare { from: OWNER, known: vec![state], all: true, mutual: false }
+                    .write(),
+            );
+        }
+    }
+    server.run();
+    pages
+}
+
+#[test]
+fn beside_an_earlier_owner_a_server_backs_off_and_warns_once_until_it_has_caught_up() {
+    let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
+    let mut owner = owner(PAGE + 9);
+    leave_long_ago(&mut owner, &[7]);
+    connect(&mut server, 5);
+    let warnings = |server: &Server| {
+        let mut overview = Overview::default();
+        server.actor().inspect(server.now(), &mut overview);
+        overview.warnings
+    };
+
+    let mut reports = Vec::new();
+    let mut run_for = |server: &mut Server, seconds: usize| -> usize {
+        let step = |_| {
+            server.advance(SECOND / 10);
+            answer_with_first_page(server, &mut owner, &mut reports)
+        };
+        (0..10 * seconds).map(step).sum()
+    };
+    assert!(run_for(&mut server, 55) < 80);
+    assert_eq!(warnings(&server), [""; 0]);
+    assert!(run_for(&mut server, 60) <= 31, "one page in two seconds");
+    assert_eq!(reports, [Report::DirectoryBehind { node: OWNER.to_string(), others: 0 }]);
+    assert_eq!(warnings(&server), [reports[0].to_string()]);
+
+    let rest = owner.live().next().unwrap().page(PAGE, MAX_CHANGES);
+    server.message(GroupNews::Answer { from: OWNER, parts: vec![rest], more: false }.write());
+    server.run();
+    assert_eq!(warnings(&server), [""; 0]);
+}
+
+#[test]
+fn a_connected_peer_that_has_expired_is_invited_until_it_turns_out_to_run_no_server() {
+    let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
+    connect(&mut server, 5);
+    server.message(GroupNews::Record(owner(1).since(OWNER, 0).unwrap()).write());
+    let mut monitors = Vec::new();
+    let mut count_invitations = |server: &mut Server, rounds| {
+        (0..rounds).for_each(|_| server.advance(10 * SECOND));
+        let mut is_invitation = |effect: &Effect| match effect {
+            Effect::Send(send) => matches!(
+                ServerRef::<GroupServer>::read_cast(&send.payload),
+                Ok(GroupNews::Compare { all: false, mutual: true, .. })
+            ),
+            Effect::Act(ProcessAct::Monitor { monitor, .. }) => {
+                monitors.push(monitor.number);
+                false
+            }
+            _ => false,
+        };
+        (
+            server.take_effects().into_iter().filter(|it| is_invitation(it)).count(),
+            monitors.last().copied(),
+        )
+    };
+
+    // The tombstone has expired too by the end.
+    count_invitations(&mut server, 100);
+    let (invitations, monitor) = count_invitations(&mut server, 6);
+    assert_eq!(invitations, 6);
+
+    let target = GroupServer::on(OWNER).target().clone();
+    server.signal(crate::Signal::Down {
+        number: monitor.unwrap(),
+        target,
+        reason: crate::ExitReason::NoProcess,
+    });
+    assert_eq!(count_invitations(&mut server, 6).0, 0);
+}
