@@ -1,5 +1,6 @@
 //! Process groups: their members, and the messages to them.
 
+mod age;
 mod client_server;
 mod endpoints;
 mod followers;

@@ -21,11 +21,12 @@ use partisan_tokio::membership::RosterEvent;
 use partisan_tokio::{GroupError, Tag};
 use tokio::time::Instant;
 
-use self::deployment::{Deployment, MANAGERS, Manager, SERVERS, id};
+use self::deployment::Deployment;
 use crate::ledger::{self, Ledger};
 use crate::memory::PROBE;
+use crate::support::managers::{MANAGERS, Manager, SERVERS};
 use crate::support::{
-    MINUTE, Outcome, SECOND, cluster, contact, count_bytes, join_as_tree, ms, pass, range,
+    MINUTE, Outcome, SECOND, cluster, contact, count_bytes, id, join_as_tree, ms, pass, range,
     start_unjoined,
 };
 

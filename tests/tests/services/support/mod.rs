@@ -1,5 +1,6 @@
 //! The clusters, servers and units of time that many tests share.
 
+pub(crate) mod managers;
 pub(crate) mod small_queues;
 
 use std::error::Error;
@@ -20,6 +21,7 @@ use tokio::time::{Instant, sleep_until};
 pub(crate) const MILLISECOND: Duration = Duration::from_millis(1);
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
+pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -80,6 +82,11 @@ pub(crate) fn range(variable: &str, default: Range<u64>) -> Range<u64> {
 /// The name of the machine with this number.
 pub(crate) fn name(number: usize) -> NodeName {
     NodeName::new(&format!("n{number}@h{number}")).unwrap()
+}
+
+/// The node of the machine with this number.
+pub(crate) fn id(number: usize) -> NodeId {
+    name(number).id()
 }
 
 /// The address of the machine with this number.

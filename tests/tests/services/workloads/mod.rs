@@ -39,7 +39,10 @@
 //! arrives. See its module docs.
 //!
 //! `gray` judges the service while one link or host is bad.
+//!
+//! `aged` puts an old, large cluster through faults that last for up to a day. See its module docs.
 
+mod aged;
 mod everything;
 mod gray;
 mod healthy;

@@ -2,16 +2,12 @@
 
 mod service;
 
-use std::time::Duration;
-
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::{Contact, HealthError, LeaseError, LeaseOptions, LeaseStatus, SpawnOptions};
 
 use self::service::{LENGTH, Service, voters};
-use crate::support::{MINUTE, Outcome, SECOND, cluster, name, pass, set_clock_back};
-
-const HOUR: Duration = Duration::from_secs(3_600);
+use crate::support::{HOUR, MINUTE, Outcome, SECOND, cluster, name, pass, set_clock_back};
 
 fn sweep(long: u64) -> Sweep {
     Sweep::new(0..tier::pick(1, long)).deadline(HOUR).once()

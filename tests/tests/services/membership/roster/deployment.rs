@@ -11,30 +11,11 @@ use tokio::time::Instant;
 
 use super::paths::Paths;
 use crate::ledger::Ledger;
-use crate::support::{Outcome, ms, name, pass};
+use crate::support::managers::Manager;
+use crate::support::{Outcome, id, ms, name, pass};
 
 /// How long a roster may be wrong after a fault.
 pub(super) const MAX_DELAY: Duration = Duration::from_secs(30);
-/// The first machines are the contacts, and the servers of a star.
-pub(super) const SERVERS: usize = 2;
-pub(super) const MANAGERS: [Manager; 5] =
-    [Manager::Mesh, Manager::HyParView, Manager::Scamp, Manager::Star, Manager::Static];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Manager {
-    Mesh,
-    HyParView,
-    Scamp,
-    Star,
-    Static,
-}
-
-impl Manager {
-    /// With static lists, the other nodes keep dialing one that has left or was removed.
-    pub(super) fn can_leave(self) -> bool {
-        self != Self::Static
-    }
-}
 
 pub(super) struct Deployment {
     simulation: Simulation,
@@ -228,22 +209,7 @@ impl Deployment {
     }
 
     fn settings(&self, number: usize) -> String {
-        let (table, contacts) = match self.manager {
-            Manager::Mesh => ("pluggable", SERVERS),
-            Manager::HyParView => ("hyparview", SERVERS),
-            Manager::Scamp => ("pluggable.strategy.scamp-v2", SERVERS),
-            Manager::Star => ("client-server", SERVERS),
-            Manager::Static => ("static", number),
-        };
-        let join = Vec::from_iter((0..contacts).map(|it| format!("10.0.0.{}:9000", it + 1)));
-        let role = if number < SERVERS { "server" } else { "client" };
-        let roster = (self.has_roster)(number);
-        // The clients of a star are behind NAT.
-        let is_hidden = self.manager == Manager::Star && number >= SERVERS;
-        let advertise = if is_hidden { "advertise = ['192.0.2.15:9000']" } else { "" };
-        format!(
-            "{advertise}\ntags = ['{role}']\njoin = {join:?}\nconfig.roster = {roster}\n[config.manager.{table}]"
-        )
+        self.manager.settings(number, (self.has_roster)(number))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -288,10 +254,6 @@ impl State {
             }
         }
     }
-}
-
-pub(super) fn id(number: usize) -> NodeId {
-    name(number).id()
 }
 
 async fn serve(

@@ -13,11 +13,12 @@ use partisan_tokio::membership::RosterEvent;
 use partisan_tokio::{Node, Settings, SpawnOptions};
 use tokio::time::{Instant, timeout};
 
-use super::deployment::{Deployment, MANAGERS, MAX_DELAY, Manager, SERVERS, id};
+use super::deployment::{Deployment, MAX_DELAY};
 use super::{run, with_roster};
 use crate::ledger;
+use crate::support::managers::{MANAGERS, Manager, SERVERS};
 use crate::support::{
-    MINUTE, Outcome, SECOND, count_bytes, join_as_tree, ms, name, pass, range, set_clock_back,
+    MINUTE, Outcome, SECOND, count_bytes, id, join_as_tree, ms, name, pass, range, set_clock_back,
     start_unjoined,
 };
 
