@@ -144,7 +144,9 @@
 //!
 //! With the defaults of a full mesh, repaired links are back within 5 s and one dial, or within 30
 //! s if their connections were being reset. A member that stays dead costs each peer about 13 dials
-//! a minute, until it is removed or forgotten.
+//! a minute, until it is removed or forgotten. A node keeps dialing at least the last 16 members that
+//! it has forgotten, after two days only once an hour. It also keeps the last 16 to which its own
+//! contacts have led, and dials those once a minute.
 //!
 //! # Clients of a star
 //!

@@ -374,6 +374,12 @@ impl Strategy for ClientServer {
         }
     }
 
+    fn on_contact_reached(&mut self, node: NodeId) {
+        if self.role == Role::Server {
+            self.full.on_contact_reached(node);
+        }
+    }
+
     fn on_seed(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node).filter(|_| self.role == Role::Client) {
             peer.joining = false;

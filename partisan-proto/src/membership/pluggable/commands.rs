@@ -15,6 +15,7 @@ impl MembershipCommands for Pluggable {
     }
 
     fn join(&mut self, cx: &mut Context<'_>, contact: Contact) -> Result<(), CommandError> {
+        self.check_named_contact(&contact);
         let strategy = &self.strategy;
         self.joining.join(cx, contact, |node| strategy.is_joined(node))
     }
@@ -26,6 +27,7 @@ impl MembershipCommands for Pluggable {
         contact: (Contact, Duration),
         retry_after_deadline: bool,
     ) {
+        self.check_named_contact(&contact.0);
         let strategy = &self.strategy;
         let is_member = |node| strategy.is_joined(node);
         match retry_after_deadline {
@@ -99,6 +101,14 @@ impl MembershipCommands for Pluggable {
 }
 
 impl Pluggable {
+    /// Tells the strategy about a contact that names a member, because its join may end without a dial.
+    fn check_named_contact(&mut self, contact: &Contact) {
+        let named = contact.name.as_ref().map(|name| name.id());
+        if let Some(node) = named.filter(|node| self.strategy.is_joined(*node)) {
+            self.strategy.on_contact_reached(node);
+        }
+    }
+
     /// Handles a join whose dial has reached `node`. The join completes after the initial sync.
     pub(super) fn on_contact_reached(
         &mut self,
@@ -107,6 +117,7 @@ impl Pluggable {
         node: NodeId,
     ) {
         self.joining.reached(contact, node);
+        self.strategy.on_contact_reached(node);
         if self.strategy.is_synced(node) {
             self.joining.end_if_discovered(cx, contact, &Ok(Answer::Joined(node)));
             self.complete_joins_after_sync(cx, node);

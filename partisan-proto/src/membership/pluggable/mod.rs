@@ -427,6 +427,7 @@ impl Pluggable {
         self.check_peer_moved(cx, spec);
         if let Some(contact) = contact {
             self.joining.reached(contact, instance.node);
+            self.strategy.on_contact_reached(instance.node);
         }
 
         // In a simultaneous dial the contact's connection may win, so `contact` can be `None`

@@ -173,6 +173,10 @@ pub trait Strategy: fmt::Debug + Send {
     /// default.
     fn on_seed(&mut self, _node: NodeId) {}
 
+    /// Called when the contact of any join has led to this node, even if that is a member already. Does nothing
+    /// by default.
+    fn on_contact_reached(&mut self, _node: NodeId) {}
+
     /// Called when a dial requested with [`Change::Probe`](crate::Change::Probe) fails.
     /// Does nothing by default.
     fn probe_failed(

@@ -103,7 +103,7 @@ fn the_halves_of_a_long_partition_reunite_with_the_same_incarnations() {
 
         world.heal();
         let all = are_meshes(vec![(0..2 * half).collect()]);
-        assert!(world.run_until(all, 65 * MINUTE), "seed {seed}");
+        assert!(world.run_until(all, 2 * MINUTE), "seed {seed}");
         assert_eq!(incarnations(&world), before, "seed {seed}");
         assert_eq!(world.violations(), [], "seed {seed}");
     }

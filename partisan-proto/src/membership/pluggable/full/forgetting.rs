@@ -3,7 +3,7 @@
 //! - *Forgetting is local.* Each node forgets a member by its own clock, and gossips no removal. A
 //!   member that is alive but partitioned therefore keeps its incarnation and its membership
 //!   period. This node dials its address with growing backoff, and restores it as soon as it
-//!   connects and sends its own entry.
+//!   connects and sends its own entry. If a contact once led to the member, the backoff ends at a minute.
 //! - *Secondhand reports.* A peer may still list a forgotten member. This node does not restore the
 //!   member unless the peer reports a later incarnation. Instead, it dials the member's address and
 //!   replies with an empty entry, which means "unknown here". The peer then forgets the member too,
@@ -98,14 +98,17 @@ impl Full {
                 self.forget(cx, out, node);
             }
         }
+        let is_known =
+            |node| self.set.presence(node).is_some() || self.sessions.contains_key(&node);
+        self.forgotten.retain_contacts(is_known);
         if self.forgotten.expire(cx.now, self.memory) {
             out.push(Outcome::Changed);
         }
 
         let should_dial = |spec: &NodeSpec| has_dial_tag(self.dial_tag.as_ref(), spec);
-        if let Some((instance, spec)) =
-            self.forgotten.next_to_dial(cx.now, self.memory, should_dial)
-        {
+        let contacts = self.forgotten.contacts_to_dial(cx.now, should_dial);
+        let other = self.forgotten.next_to_dial(cx.now, self.memory, should_dial);
+        for (instance, spec) in contacts.into_iter().chain(other) {
             dial(cx, instance, spec);
         }
         self.request_unconfirmed(cx);

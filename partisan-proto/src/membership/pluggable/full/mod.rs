@@ -415,6 +415,10 @@ impl Strategy for Full {
         }
     }
 
+    fn on_contact_reached(&mut self, node: NodeId) {
+        self.forgotten.add_contact(node);
+    }
+
     fn peer_down(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, instance: Instance) {
         let node = instance.node;
         self.sessions.remove(&node);

@@ -37,6 +37,30 @@ fn unknown_entry(node: NodeId) -> Entry {
 }
 
 #[test]
+fn a_member_to_which_a_contact_has_led_is_dialed_once_a_minute_and_others_once_an_hour() {
+    let config = PluggableConfig { forget_after: HOUR, removal_memory: HOUR, ..config() };
+    let mut machine = machine("m", 1, 10, config, None);
+    machine.start();
+    let a = member(&mut machine, "a", 2);
+    let first = entry_of(&spec_at("first", 3), 5, 4);
+    machine.receive(instance(&a, 1), delta(core::slice::from_ref(&first)));
+    machine.change(Change::ContactReached { contact: ContactId(7), node: first.node });
+    machine.pass(HOUR / 2);
+
+    // So many die later that the first would not be kept otherwise.
+    let later = (10..30).map(|port| entry_of(&spec_at(&alloc::format!("x{port}"), port), 5, 4));
+    machine.receive(instance(&a, 1), delta(&Vec::from_iter(later)));
+    machine.pass(70 * HOUR);
+
+    let probed = probes(&machine.pass(HOUR));
+    let of_first = probed.iter().filter(|node| **node == first.node).count();
+    assert_eq!((of_first, probed.len() - of_first), (60, 16));
+
+    machine.receive(instance(&a, 1), delta(&[removal(first.node, 5)]));
+    assert!(!probes(&machine.pass(HOUR)).contains(&first.node));
+}
+
+#[test]
 fn a_forgotten_member_listed_by_a_peer_is_dialed_but_not_restored() {
     let (mut machine, a, x) = with_forgotten();
     machine.now += Duration::from_secs(61);
