@@ -86,8 +86,10 @@ pub(super) struct Outgoing {
     /// How many messages may be relayed, and how many of them are in flight through relays.
     relayable: usize,
     relayed: usize,
-    /// The number of consecutive retransmission timeouts, which is the backoff exponent.
+    /// The number of consecutive rounds of retransmissions, which is the backoff exponent.
     timeouts: u32,
+    /// When the last of these rounds began.
+    round_began_at: Instant,
     /// Whether the messages were already renumbered for the current session.
     renumbered: bool,
     pub(super) newest: Newest,
@@ -437,7 +439,7 @@ impl Outgoing {
         rejected.flat_map(|(_, sequence)| self.transmitted(*sequence, *sequence)).collect()
     }
 
-    /// The retransmission timeout. It doubles after each timeout, up to `retransmit_most`.
+    /// The retransmission timeout. It doubles after each round of retransmissions, up to `retransmit_most`.
     fn timeout(&self, config: &DeliveryConfig) -> Duration {
         let doubled = config.retransmit_after.checked_mul(1 << self.timeouts.min(16));
         doubled.map_or(config.retransmit_most, |span| span.min(config.retransmit_most))
@@ -531,7 +533,13 @@ impl Outgoing {
             self.unsent.insert(sequence);
         }
 
-        self.timeouts = self.timeouts.saturating_add(u32::from(has_timeouts));
+        // The messages of a steady stream time out one after the other, and count as one round.
+        let is_new_round =
+            self.timeouts == 0 || now.since(self.round_began_at) >= self.timeout(config);
+        if has_timeouts && is_new_round {
+            self.timeouts = self.timeouts.saturating_add(1);
+            self.round_began_at = now;
+        }
         (due, places)
     }
 }

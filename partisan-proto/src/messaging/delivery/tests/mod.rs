@@ -264,6 +264,19 @@ fn the_retransmission_timeout_doubles() {
 }
 
 #[test]
+fn a_steady_stream_doubles_the_timeout_once_for_each_round() {
+    let mut net = cluster(2);
+    net.mute = vec![1];
+    for number in 0..5 {
+        send(&mut net, 0, SendReliable { ordered: true, ..message(1, number) });
+        net.run_for(SECOND / 10);
+    }
+    // The first goes again after 1, 3 and 7 s, and the others just after 2 and 6 s.
+    net.run_for(7 * SECOND);
+    assert_eq!(net.node(0).counters().delivery.retransmitted, 3 + 4 * 2);
+}
+
+#[test]
 fn an_expired_message_fails_once() {
     let mut net = cluster(2);
     net.crash(1);
