@@ -46,6 +46,8 @@ use crate::types::{
 
 /// A server's fencing token is the lease's token, followed by this many bits that count the shard's activations.
 pub(super) const ACTIVATION_BITS: u32 = 20;
+/// After this many activations, a shard asks for its next token, so that it has one long before it runs out.
+const NEXT_FENCE_AFTER: u64 = 1 << (ACTIVATION_BITS - 1);
 /// The maximum number of failed starts that a shard remembers.
 pub(super) const MAX_FAILURES: usize = 1_024;
 /// How long an aborted server has to exit before it is killed. A kill is worse, because the callers of its
@@ -80,10 +82,12 @@ pub(super) struct Shard {
     clocks: Option<Clocks>,
     /// The routers that wait to learn whether this process gets the lease.
     waiters: Waiters,
-    /// The fencing token of the lease.
+    /// The latest fencing token of the lease.
     fence: u64,
-    /// How many servers this process has started.
+    /// How many servers this process has started with that token.
     activations: u64,
+    /// Whether a request for a token is open.
+    awaits_fence: bool,
     servers: OrderedMap<Serial, Slot>,
     keys: OrderedMap<String, Serial>,
     pending: OrderedMap<String, PendingStart>,
@@ -181,6 +185,7 @@ impl Shard {
             waiters: Waiters::default(),
             fence: 0,
             activations: 0,
+            awaits_fence: false,
             servers: OrderedMap::new(),
             keys: OrderedMap::new(),
             pending: OrderedMap::new(),
@@ -255,11 +260,27 @@ impl Shard {
             // The shared deadline has overflowed, which takes 49 days on a 32-bit target. Start afresh.
             self.drain(cx);
         } else if self.phase == Phase::Acquiring {
+            self.ask_for_fence(cx);
+            self.phase = Phase::Fencing;
+        }
+    }
+
+    fn ask_for_fence(&mut self, cx: &mut ActorContext<'_>) {
+        if !mem::replace(&mut self.awaits_fence, true) {
             let me = cx.me();
             let request = FenceRequest { name: self.lease.clone(), holder: me, reply_to: me };
             cx.send(LeaseServer::on(me.node).target(), request.write());
-            self.phase = Phase::Fencing;
         }
+    }
+
+    /// Takes the fencing token for a new server. Returns `None` if all are used, until the voters confirm the next.
+    fn take_fence(&mut self, cx: &mut ActorContext<'_>) -> Option<u64> {
+        if self.activations >= NEXT_FENCE_AFTER {
+            self.ask_for_fence(cx);
+        }
+        let count = Some(self.activations).filter(|count| *count < 1 << ACTIVATION_BITS)?;
+        self.activations += 1;
+        Some((self.fence << ACTIVATION_BITS) + count)
     }
 
     /// Whether the servers wait for a renewal, because the lease may have expired.
@@ -268,10 +289,27 @@ impl Shard {
         !(self.tenure.is_valid(now) && self.kind.options.clocks.read().is_none_or(is_trusted))
     }
 
-    /// Begins to serve with the lease's fencing token, or gives the shard up if there is none.
+    /// Handles the reply to a request for a token. Only the first one is needed to serve.
     fn on_fence(&mut self, cx: &mut ActorContext<'_>, fence: Option<u64>) {
-        let Some(fence) = fence else { return self.abandon(cx, &Err(KeyedError::NoMajority)) };
-        self.fence = fence;
+        self.awaits_fence = false;
+        if let Some(fence) = fence.filter(|fence| *fence > self.fence) {
+            self.fence = fence;
+            self.activations = 0;
+        }
+
+        match (&self.phase, fence) {
+            (Phase::Fencing, Some(_)) => self.begin_serving(cx),
+            (Phase::Fencing, None) => self.abandon(cx, &Err(KeyedError::NoMajority)),
+            // The next start asks again.
+            (_, None) => {
+                let wait = (self.number(), KeyedError::NoMajority);
+                self.kind.counts.note_wait(cx, &self.kind.options, wait);
+            }
+            (_, Some(_)) => {}
+        }
+    }
+
+    fn begin_serving(&mut self, cx: &mut ActorContext<'_>) {
         debug!(
             cx,
             "shard acquired",
@@ -384,7 +422,7 @@ impl Shard {
             // A server is blocked until it sees a renewal, so refresh the lease early.
             self.set_lease_timer(self.lease_due.min(cx.now() + MIN_POLL_INTERVAL));
         } else if let Some(fence) = FenceRequest::read_reply(payload)
-            && self.phase == Phase::Fencing
+            && self.awaits_fence
         {
             self.on_fence(cx, fence);
         }
@@ -491,8 +529,9 @@ impl Drop for Shard {
 
 #[cfg(test)]
 impl Shard {
-    /// A shard that has started this many servers.
-    pub(super) const fn with_activations(mut self, count: u64) -> Self {
+    /// A shard that has started this many servers with a token.
+    pub(super) const fn with_activations(mut self, fence: u64, count: u64) -> Self {
+        self.fence = fence;
         self.activations = count;
         self
     }

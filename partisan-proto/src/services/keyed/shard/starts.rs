@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::mem;
 
-use super::{ACTIVATION_BITS, EXPLAIN_AFTER, MIN_POLL_INTERVAL, Phase, Queued, Shard, Task};
+use super::{EXPLAIN_AFTER, MIN_POLL_INTERVAL, Phase, Queued, Shard, Task};
 use crate::processes::ActorContext;
 use crate::services::keyed::activation::KeyedProcess;
 use crate::services::keyed::activity::{Activity, Gate};
@@ -180,17 +180,11 @@ impl Shard {
     ) -> Result<(Serial, &mut Slot), KeyedError> {
         let Kind { options, counts, .. } = &*self.kind;
         let permit = counts.servers.take(options.max_servers).ok_or(KeyedError::TooManyServers)?;
-        if self.activations == 1 << ACTIVATION_BITS {
-            // The fencing tokens of this lease are used up. The next holder gets new ones.
-            self.drain(cx);
-            return Err(KeyedError::NotRunning);
-        }
-        let fence = (self.fence << ACTIVATION_BITS) + self.activations;
-        self.activations += 1;
+        let fence = self.take_fence(cx).ok_or(KeyedError::NotRunning)?;
 
         let now = cx.now();
         let started_during_drain = self.phase != Phase::Serving;
-        let timeout = if started_during_drain { options.grace } else { START_TIMEOUT };
+        let timeout = if started_during_drain { self.kind.options.grace } else { START_TIMEOUT };
         let activity = Arc::new(Activity::new(Arc::clone(&self.tenure), now));
         activity.set_gate(if started_during_drain { Gate::Nested } else { Gate::Open });
         let activation = Activation { key: key.clone(), fence, activity: Arc::clone(&activity) };

@@ -158,20 +158,45 @@ fn an_idle_server_waits_while_the_call_that_started_it_is_on_its_way() {
 }
 
 #[test]
-fn a_shard_exits_when_its_fencing_tokens_are_exhausted() {
+fn a_shard_gets_its_next_fencing_token_without_stopping_a_server() {
     let lease = options().lease_name(0).unwrap();
     let shard = Shard::new(Instant::ZERO, kind(options()), lease, router());
-    // Only one token is left, so "a" starts and "b" does not.
-    let mut solo = Solo::start(shard.with_activations((1 << ACTIVATION_BITS) - 1));
+    // Only one token is left, so "a" starts, and "b" has to wait for the voters.
+    let mut solo = Solo::start(shard.with_activations(3, (1 << ACTIVATION_BITS) - 1));
     give_lease(&mut solo, Some(3));
 
     locate(&mut solo, "a");
     let beyond = locate(&mut solo, "b");
     assert!(format!("{:?}", spawned(&mut solo)).contains(&format!("fence: {}", (4 << 20) - 1)));
     assert_eq!(reply(&mut solo, beyond), Some(Found::Err(KeyedError::NotRunning)));
+    on_started(&mut solo, 2);
 
-    down(&mut solo, 0, process(1, 2), ExitReason::Shutdown);
-    assert_eq!(solo.ended(), Some(&ExitReason::Normal));
+    // The voters refuse once, and the next start asks again.
+    for fence in [None, Some(7_u64)] {
+        solo.message(write_behind(b"\xFFfence", &fence).unwrap());
+        locate(&mut solo, "b");
+    }
+    let next = format!("fence: {}", 7 << ACTIVATION_BITS);
+    assert!(format!("{:?}", spawned(&mut solo)).contains(&next));
+    let running = locate(&mut solo, "a");
+    assert_eq!(reply(&mut solo, running), Some(Found::Ok(process(1, 2))));
+}
+
+#[test]
+fn a_shard_asks_for_its_next_fencing_token_long_before_it_needs_it() {
+    let lease = options().lease_name(0).unwrap();
+    let shard = Shard::new(Instant::ZERO, kind(options()), lease, router());
+    let mut solo = Solo::start(shard.with_activations(3, (1 << ACTIVATION_BITS) / 2));
+    give_lease(&mut solo, Some(3));
+    spawned(&mut solo);
+
+    ["a", "b"].into_iter().for_each(|key| _ = locate(&mut solo, key));
+    solo.run();
+    let is_request =
+        |it: &&Effect| matches!(it, Effect::Send(it) if it.payload.starts_with(b"\xFFfence"));
+    let effects = solo.take_effects();
+    assert_eq!(effects.iter().filter(is_request).count(), 1);
+    assert_eq!(effects.iter().filter(|it| matches!(it, Effect::Spawn { .. })).count(), 2);
 }
 
 #[test]
