@@ -173,8 +173,8 @@ pub trait Strategy: fmt::Debug + Send {
     /// default.
     fn on_seed(&mut self, _node: NodeId) {}
 
-    /// Called when the contact of any join has led to this node, even if that is a member already. Does nothing
-    /// by default.
+    /// Called when the contact of a join turns out to be `node`, or names it as a member, which may be down. It
+    /// can come before [`Strategy::peer_up`], and several times for one join. Does nothing by default.
     fn on_contact_reached(&mut self, _node: NodeId) {}
 
     /// Called when a dial requested with [`Change::Probe`](crate::Change::Probe) fails.

@@ -556,8 +556,12 @@ impl GroupServer {
         let mut has_progress = false;
         for part in parts {
             let node = part.state.node;
+            let is_first_page = part.anew;
             if self.apply(cx, part) {
-                self.gaps.on_progress(cx.now(), node, more);
+                match is_first_page {
+                    true => self.gaps.reset_backoff(cx.now(), node, more),
+                    false => self.gaps.on_progress(cx.now(), node, more),
+                }
                 has_progress = true;
             }
         }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::roll_call::ShortId;
-use super::{Place, RecordState, ServerRun, Value};
+use super::{Place, RecordChange, RecordPart, RecordState, ServerRun, Value};
 use crate::interface::declaration::services::groups::{OFFER, SERVER_MARK as MARK};
 use crate::processes::description::{Meaning, MessageKind};
 use crate::types::{NodeId, ProcessId, ProcessName, Serial};
@@ -22,6 +22,7 @@ use crate::types::{NodeId, ProcessId, ProcessName, Serial};
 const OFFERS_PREFIX: &str = "partisan.offers.";
 const VALUES_PREFIX: &str = "partisan.values.";
 const FORWARDER_PREFIX: &str = "partisan.courier.";
+const EXPIRY_NAME: &str = "partisan.expired";
 const ROUTER_SUFFIX: &str = ".router";
 const HUB_SUFFIX: &str = ".hub";
 const GOSSIP_SUFFIX: &str = ".all";
@@ -117,6 +118,19 @@ impl MemberMessage {
     pub(super) fn read(payload: &[u8]) -> Option<Self> {
         MARK.read(payload)
     }
+}
+
+impl RecordPart {
+    /// The version in its [`expiry_entry`], or zero without one.
+    pub(super) fn expired_version(&self) -> u64 {
+        self.changes.first().filter(|(version, _)| *version == 0).map_or(0, |(_, it)| it.process.0)
+    }
+}
+
+/// The first entry of a part that omits expired tombstones, with the version of the newest one. It is numbered zero,
+/// which no change is, so servers before 0.1.10 skip it.
+pub(super) fn expiry_entry(expired_version: u64) -> (u64, RecordChange) {
+    (0, RecordChange { place: name(EXPIRY_NAME), process: Serial(expired_version), joined: false })
 }
 
 /// The message of the application in a [`MemberMessage::Offer`].

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::hash::Hasher;
 use core::ops::Bound::{Excluded, Included, Unbounded};
 
-use super::messages::{is_gossip_name, values_name};
+use super::messages::{expiry_entry, is_gossip_name, values_name};
 use super::{Place, RecordChange, RecordPart, RecordState, ServerRun};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessId, ProcessName, Serial};
@@ -43,11 +43,8 @@ pub(super) struct Record {
     /// The joins that are still in effect and the tombstones of leaves, by version. After a rewind, the joins
     /// above the record's version wait for the snapshot to confirm them.
     changes: OrderedMap<u64, (RecordChange, Instant)>,
-    /// The version of the newest tombstone that has expired, or may have.
+    /// The version of the newest tombstone that has expired, here or at the source of a snapshot.
     expired_version: u64,
-    /// Whether the replica comes from a snapshot, and has not been level with its owner since. A snapshot does not
-    /// say which tombstones have expired, so any version that it skips may be one.
-    is_loading: bool,
     /// When the heartbeat last grew, or when the node was declared dead.
     heartbeat_at: Instant,
     /// The highest heartbeat that has come from the node itself, or has revived it.
@@ -87,7 +84,6 @@ impl Record {
             state,
             changes,
             expired_version: 0,
-            is_loading: true,
             heartbeat_at: now,
             proven_beat: 0,
             could_gossip: false,
@@ -109,11 +105,14 @@ impl Record {
     pub(super) fn page(&self, after: u64, room: usize) -> RecordPart {
         let mut later = self.between(after, self.state.version);
         let changes = later.by_ref().take(room).map(|(number, change)| (number, change.clone()));
-        let changes: Vec<_> = changes.collect();
+        let mut changes: Vec<_> = changes.collect();
 
         let mut state = self.state;
         if later.next().is_some() {
             state.version = changes.last().map_or(after, |(last, _)| *last);
+        }
+        if after < self.expired_version {
+            changes.insert(0, expiry_entry(self.expired_version));
         }
         RecordPart { state, after, anew: false, changes }
     }
@@ -129,16 +128,6 @@ impl Record {
         self.state.version = 0;
         self.expired_version = 0;
         self.changes.retain(|_, (change, _)| change.joined);
-    }
-
-    /// Moves on to a version, past those for which no change has come.
-    fn skip_to(&mut self, version: u64) {
-        if version > self.state.version {
-            self.state.version = version;
-            if self.is_loading {
-                self.expired_version = version;
-            }
-        }
     }
 
     fn process(&self, serial: Serial) -> ProcessId {
@@ -259,17 +248,19 @@ impl Records {
             return outcome;
         }
 
-        record.is_loading |= is_ahead && part.after == 0;
+        let skipped = part.expired_version().min(state.version);
+        if skipped > record.state.version {
+            record.expired_version = skipped;
+        }
         outcome.changes.extend(Self::drop_omitted(&mut self.joined, record, &part));
         for (version, change) in part.changes {
             if version > record.state.version && version <= state.version {
-                record.skip_to(version - 1);
                 record.state.version = version;
                 let applied = Self::apply_change(&mut self.joined, record, (version, change), now);
                 outcome.changes.extend(applied);
             }
         }
-        record.skip_to(state.version);
+        record.state.version = record.state.version.max(state.version);
         outcome
     }
 
@@ -483,7 +474,6 @@ impl Records {
             && record.state.server == state.server
         {
             record.proven_beat = record.proven_beat.max(state.beat);
-            record.is_loading &= record.state.version < state.version;
         }
     }
 

@@ -40,8 +40,6 @@ pub(super) struct Gaps {
     by_node: OrderedMap<NodeId, Gap>,
     /// The neighbor that was asked last.
     asked: Option<NodeId>,
-    /// Whether the server has warned, and has not caught up since.
-    has_warned: bool,
 }
 
 /// The repair of one incomplete replica.
@@ -58,6 +56,8 @@ struct Gap {
     /// A server that has answered without the changes. It [begins a snapshot](super::transfers) if it is asked
     /// again.
     withheld_by: Option<NodeId>,
+    /// Whether it has been stuck for [`WARNING_TIMEOUT`]. The warning lasts until the gap closes.
+    is_overdue: bool,
 }
 
 /// The owners about which one server is asked.
@@ -68,13 +68,21 @@ struct Requests {
 }
 
 impl Gaps {
-    /// Resets the backoff because some missing data has arrived. If `expects_more`, more is in
-    /// flight, so the next request waits.
+    /// Notes that some missing data has arrived. If `expects_more`, more is in flight, so the next
+    /// request waits.
     pub(super) fn on_progress(&mut self, now: Instant, node: NodeId, expects_more: bool) {
+        self.reset_backoff(now, node, expects_more);
+        if let Some(gap) = self.by_node.get_mut(&node) {
+            gap.progress_at = now;
+        }
+    }
+
+    /// Like [`Gaps::on_progress`], for the first page of a snapshot. That may come again and again, so it does not
+    /// put off the warning.
+    pub(super) fn reset_backoff(&mut self, now: Instant, node: NodeId, expects_more: bool) {
         if let Some(gap) = self.by_node.get_mut(&node) {
             gap.due = if expects_more { now + MIN_BACKOFF } else { now };
             gap.attempts = 0;
-            gap.progress_at = now;
             gap.withheld_by = None;
         }
     }
@@ -96,7 +104,7 @@ impl Gaps {
 
 impl Gap {
     const fn new(now: Instant, wanted: RecordState, due: Instant) -> Self {
-        Self { wanted, due, attempts: 0, progress_at: now, withheld_by: None }
+        Self { wanted, due, attempts: 0, progress_at: now, withheld_by: None, is_overdue: false }
     }
 
     /// Whether requests have brought nothing for this long. The time alone could be a pause of this node.
@@ -150,17 +158,18 @@ impl GroupServer {
             self.schedule(cx, MIN_BACKOFF, Task::Repair);
         }
 
-        let report = self.lag_report(cx.now());
-        let has_warned = core::mem::replace(&mut self.gaps.has_warned, report.is_some());
-        if let Some(report) = report.filter(|_| !has_warned) {
+        let has_warned = self.gaps.by_node.values().any(|gap| gap.is_overdue);
+        for gap in self.gaps.by_node.values_mut() {
+            gap.is_overdue |= gap.is_stuck(cx.now(), WARNING_TIMEOUT);
+        }
+        if !has_warned && let Some(report) = self.lag_report() {
             cx.report(report);
         }
     }
 
-    /// The warning about the replicas that have long made no progress, if there are any.
-    pub(super) fn lag_report(&self, now: Instant) -> Option<Report> {
-        let mut stuck =
-            self.gaps.by_node.iter().filter(|(_, gap)| gap.is_stuck(now, WARNING_TIMEOUT));
+    /// The warning about the replicas that have been stuck, if there are any.
+    pub(super) fn lag_report(&self) -> Option<Report> {
+        let mut stuck = self.gaps.by_node.iter().filter(|(_, gap)| gap.is_overdue);
         let (&first, _) = stuck.next()?;
         let name = self.discovery.member(first).map(|member| member.spec.name().to_string());
         let node = name.unwrap_or_else(|| first.to_string());

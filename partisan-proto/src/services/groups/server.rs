@@ -644,7 +644,7 @@ impl GenServer for GroupServer {
         Next::Wait
     }
 
-    fn inspect(&self, now: Instant, overview: &mut Overview) {
+    fn inspect(&self, _: Instant, overview: &mut Overview) {
         let mut groups = Groups::new(self.counts(), self.sizes.all());
         // Escaped names are shown as the application wrote them.
         for group in &mut groups.largest {
@@ -654,7 +654,7 @@ impl GenServer for GroupServer {
             }
         }
         overview.groups = Some(groups);
-        overview.warnings.extend(self.lag_report(now).map(|report| report.to_string()));
+        overview.warnings.extend(self.lag_report().map(|report| report.to_string()));
     }
 
     /// Declares this node dead, so that the others remove its members without waiting for a

@@ -84,7 +84,7 @@ impl Transfers {
             let Some(page) = parts.last().filter(|it| it.state == state) else {
                 return (parts, true);
             };
-            room -= page.changes.len();
+            room = room.saturating_sub(page.changes.len());
         }
         (parts, false)
     }

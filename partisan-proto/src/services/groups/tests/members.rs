@@ -70,7 +70,7 @@ impl Replica {
     }
 
     fn learn_members(&mut self, owner: &Self) {
-        for part in answer(&owner.records, &self.records).0 {
+        for part in super::answer(&owner.records, &self.records).0 {
             self.records
                 .apply(at(0), part)
                 .changes

@@ -29,6 +29,10 @@ fn leave_long_ago(owner: &mut Records, serials: &[u64]) {
     owner.expire(at(OLD), OWNER);
 }
 
+fn read_news(payload: &[u8]) -> Option<GroupNews> {
+    postcard::from_bytes(crate::processes::envelope::as_cast(payload)?).ok()
+}
+
 fn members(records: &Records) -> Vec<ProcessId> {
     records.processes(OWNER, name("a"))
 }
@@ -54,7 +58,9 @@ impl Source {
         let mut changes = Vec::new();
         for second in seconds {
             for part in self.answer(second, &known(replica)) {
-                assert!(part.changes.len() <= MAX_CHANGES);
+                assert!(
+                    part.changes.iter().filter(|(version, _)| *version > 0).count() <= MAX_CHANGES
+                );
                 changes.extend(replica.apply(at(second), part).changes);
             }
         }
@@ -124,10 +130,32 @@ fn a_replica_from_a_snapshot_passes_on_the_leaves_that_had_expired() {
     assert_eq!(changes, [change("a", process(5, 1), false), change("a", process(5, 9), true)]);
 }
 
+/// A server before 0.1.10 would report all members as left and joined.
+#[test]
+fn a_replica_from_a_snapshot_sends_no_snapshot_to_one_that_has_missed_only_recent_changes() {
+    let mut source = Source::new(owner(3));
+    leave_long_ago(&mut source.records, &[1]);
+    let recent = source.records.state(OWNER).unwrap();
+    for joined in [true, false] {
+        source.records.change(at(OLD), &change("a", process(5, 9), joined));
+    }
+    let mut restarted = records(3);
+    source.serve(OLD..OLD + 1, &mut restarted);
+
+    let parts = Source::new(restarted).answer(OLD, &[recent]);
+    assert_eq!(parts, Vec::from_iter(source.records.since(OWNER, recent.version)));
+}
+
+#[test]
+fn the_entry_for_expired_tombstones_keeps_its_bytes() {
+    let bytes = postcard::to_allocvec(&messages::expiry_entry(300)).unwrap();
+    assert_eq!(bytes, b"\x00\x01\x10partisan.expired\xac\x02\x00");
+}
+
 #[test]
 fn a_second_source_rewinds_only_a_replica_that_stands_still_and_ever_more_rarely() {
     let [mut first, mut second] = [(); 2].map(|()| Source::new(owner(9 * PAGE)));
-    [&mut first, &mut second].map(|it| leave_long_ago(&mut it.records, &[7]));
+    [&mut first, &mut second].into_iter().for_each(|it| leave_long_ago(&mut it.records, &[7]));
     let mut replica = records(2);
     for now in 0..5 {
         first.serve(now..now + 1, &mut replica);
@@ -190,11 +218,12 @@ fn answer_with_first_page(
 ) -> usize {
     owner.raise_heartbeat(at(0), OWNER);
     let state = owner.state(OWNER).unwrap();
-    let first_page = owner.live().next().unwrap().page(0, MAX_CHANGES);
+    let mut first_page = owner.live().next().unwrap().page(0, MAX_CHANGES);
+    first_page.changes.remove(0);
     let mut pages = 0;
     for effect in server.take_effects() {
         let request = match effect {
-            Effect::Send(send) => ServerRef::<GroupServer>::read_cast(&send.payload).ok(),
+            Effect::Send(send) => read_news(&send.payload),
             Effect::Report(report) => {
                 reports.push(*report);
                 continue;
@@ -252,7 +281,7 @@ fn beside_an_earlier_owner_a_server_backs_off_and_warns_once_until_it_has_caught
 
     let rest = owner.live().next().unwrap().page(PAGE, MAX_CHANGES);
     server.message(GroupNews::Answer { from: OWNER, parts: vec![rest], more: false }.write());
-    server.run();
+    server.advance(3 * SECOND);
     assert_eq!(warnings(&server), [""; 0]);
 }
 
@@ -266,11 +295,11 @@ fn a_connected_peer_that_has_expired_is_invited_until_it_turns_out_to_run_no_ser
         (0..rounds).for_each(|_| server.advance(10 * SECOND));
         let mut is_invitation = |effect: &Effect| match effect {
             Effect::Send(send) => matches!(
-                ServerRef::<GroupServer>::read_cast(&send.payload),
-                Ok(GroupNews::Compare { all: false, mutual: true, .. })
+                read_news(&send.payload),
+                Some(GroupNews::Compare { all: false, mutual: true, .. })
             ),
-            Effect::Act(ProcessAct::Monitor { monitor, .. }) => {
-                monitors.push(monitor.number);
+            Effect::Act(ProcessAct::Monitor { number, .. }) => {
+                monitors.push(*number);
                 false
             }
             _ => false,
@@ -290,6 +319,7 @@ fn a_connected_peer_that_has_expired_is_invited_until_it_turns_out_to_run_no_ser
     server.signal(crate::Signal::Down {
         number: monitor.unwrap(),
         target,
+        tag: 0,
         reason: crate::ExitReason::NoProcess,
     });
     assert_eq!(count_invitations(&mut server, 6).0, 0);
