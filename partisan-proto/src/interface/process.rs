@@ -351,6 +351,9 @@ pub enum ReachNews {
     MaxTopics(usize),
     /// Under a partial view, this neighbor has missed a ping. It may just have been dropped.
     Silent(NodeId),
+    /// This node is a server of a star, and its clients may wait this long before they dial it again. Sent
+    /// once, like `NeighborsChange`.
+    ClientBackoff(Duration),
 }
 
 impl ProcessAct {

@@ -200,6 +200,10 @@ impl Processes {
             (cx.config.roster, ReachNews::Roster),
             (max_topics > ProcessConfig::DEFAULT_MAX_TOPICS, ReachNews::MaxTopics(max_topics)),
             (is_star_server(cx, &cx.me.spec), ReachNews::StarServer(cx.me.instance.node)),
+            (
+                is_star_server(cx, &cx.me.spec),
+                ReachNews::ClientBackoff(cx.config.max_dial_backoff()),
+            ),
         ] {
             if applies && self.is_of_library(serial) {
                 cx.act(Action::Signal { process: serial, signal: Signal::Reach(update) });

@@ -69,6 +69,7 @@ impl GroupServer {
             ReachNews::NoMesh => self.is_partial = true,
             ReachNews::Roster => self.begin_roster(cx),
             ReachNews::StarServer(node) => self.on_star_server(cx, node),
+            ReachNews::ClientBackoff(backoff) => self.roll_call.await_clients(cx.now() + backoff),
             ReachNews::Unreachable(node) => self.on_unreachable(cx, node),
             // A neighbor behind a partition will declare this node dead. A higher heartbeat makes the others
             // verify that verdict.
@@ -100,6 +101,7 @@ impl GroupServer {
         self.refresh_heartbeats(cx);
         self.connected.insert(node, cx.now() + cx.rtt().scale(SETTLE_TIME));
         self.probes.on_heard(node);
+        self.roll_call.on_node_up(cx.now(), node);
         self.on_peer_for_roster();
 
         match self.records.state(node) {

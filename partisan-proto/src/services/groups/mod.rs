@@ -81,6 +81,7 @@
 //! - Only one departure shows, as when a chain of static peers breaks.
 //! - Bulk data delays a link of the overlay by more than a second for all that time.
 //! - The observer has no neighbor.
+//! - The observer is more than about ten hops from the farthest node, so that a roll call cannot reach all.
 //! - Two servers of a star were connected only through their clients.
 //! - The participants of the [roll call](#the-roll-call) are connected only through other nodes.
 //! - A node that is not a participant has no participant as a neighbor, or fails to list its links within 3 s,
@@ -148,6 +149,10 @@
 //! revives, and at the first departure within a minute of that. In a star only the servers hold one,
 //! after a session between them has ended, or at the first departure after a revival. A roll call
 //! waits while bulk data delays the `default` channel between two participants by more than a second.
+//!
+//! After an outage of all servers of a star, healthy clients may wait for up to `connections.retry_most`
+//! before they dial again. So for that long after its own start, a server suspects no absent node that
+//! has not connected to it yet. It assumes that the clients have the same setting.
 //!
 //! A *participant* runs a group server of 0.1.9 or later, and is no client of a star. It asks each
 //! neighbor that is not one for its [links](crate::driver::built_in::BROADCAST_TREE),
@@ -366,7 +371,8 @@ pub struct RecordPart {
     pub after: u64,
     /// Whether this part starts a full snapshot, which replaces a replica that is behind it.
     pub anew: bool,
-    /// The changes with their versions. Superseded changes are omitted.
+    /// The changes with their versions. Superseded changes are omitted. An entry with the
+    /// version zero is no change: its `process` is the version of the newest expired tombstone.
     pub changes: Vec<(u64, RecordChange)>,
 }
 

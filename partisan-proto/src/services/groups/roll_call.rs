@@ -14,8 +14,10 @@
 //! - Nodes before 0.1.9 and those without a group server take no part, so live nodes behind them would be
 //!   absent. A server therefore asks such a *silent* peer for its neighbors. Their names spread as *required*, and
 //!   the call is void unless they are all present.
+//! - A call is also void if new names never stop arriving, because the overlay is then too long for it.
 //! - In a star only the hubs take part, after a session between two of them has ended, or at the first
-//!   departure after a revival. Their clients are silent peers.
+//!   departure after a revival. Their clients are silent peers. A hub that has just started holds back its
+//!   verdicts on the clients that may still be waiting to dial it.
 //! - In a full mesh a server asks only one peer, because each node is a witness of all others.
 
 use alloc::vec::Vec;
@@ -52,6 +54,8 @@ const CONGESTED: ShortId = [0xff; 4];
 const REQUIRED: u8 = 0x80;
 /// The ticks after which a peer that has sent no names is silent.
 const ANSWER_TICKS: u8 = 3;
+/// The names have stopped spreading after this many ticks without a new one.
+const QUIET_TICKS: u8 = 4;
 /// How often an incomplete call is repeated, because the overlay may still have been changing.
 const MAX_REPEATS: u8 = 2;
 /// The maximum number of names in one message.
@@ -75,6 +79,8 @@ pub(super) struct RollCall {
     unanswered: OrderedSet<u64>,
     /// When each node was reported as absent, until it departs, is present, or its record arrives.
     reported: OrderedMap<NodeId, Instant>,
+    /// On a new hub: until when clients may be in backoff, and the nodes that have connected so far.
+    awaited_clients: Option<(Instant, OrderedSet<NodeId>)>,
 }
 
 #[derive(Debug, Default)]
@@ -95,11 +101,30 @@ struct Call {
     answered: OrderedSet<NodeId>,
     /// The silent peers, by the number of the request for their neighbors.
     requests: OrderedMap<u64, NodeId>,
+    /// The ticks since a partner last sent a new name. It stays at [`QUIET_TICKS`] once it has reached that.
+    quiet_ticks: Option<u8>,
 }
 
 impl RollCall {
     pub(super) const fn become_hub(&mut self) {
         self.is_hub = true;
+    }
+
+    pub(super) fn await_clients(&mut self, until: Instant) {
+        self.awaited_clients = Some((until, OrderedSet::new()));
+    }
+
+    pub(super) fn on_node_up(&mut self, now: Instant, node: NodeId) {
+        self.awaited_clients.take_if(|(until, _)| now >= *until);
+        if let Some((_, connected)) = &mut self.awaited_clients {
+            connected.insert(node);
+        }
+    }
+
+    /// Whether a node may be absent only because it has not dialed this hub yet.
+    fn may_be_in_backoff(&self, now: Instant, node: NodeId) -> bool {
+        let awaited = self.awaited_clients.as_ref();
+        awaited.is_some_and(|(until, connected)| now < *until && !connected.contains(&node))
     }
 
     /// Handles a departure or the arrival of a record, if the change shows one.
@@ -184,7 +209,11 @@ impl RollCall {
             call.answered.insert(from);
             // A peer that seemed silent has now named its neighbors itself.
             let reply = Some(reply_of(from)).filter(|it| call.present.contains(&required(*it)));
+            let known = call.log.len();
             call.add(names.into_iter().chain(reply));
+            if call.log.len() > known && call.quiet_ticks != Some(QUIET_TICKS) {
+                call.quiet_ticks = Some(0);
+            }
         }
     }
 
@@ -283,6 +312,7 @@ impl RollCall {
     ) -> Vec<(NodeId, MemberMessage)> {
         let Some(call) = &mut self.call else { return Vec::new() };
         call.ticks_left = call.ticks_left.saturating_sub(1);
+        call.quiet_ticks = call.quiet_ticks.map(|ticks| QUIET_TICKS.min(ticks + 1));
         call.add(witnessed.map(short_id));
 
         let mut messages = Vec::new();
@@ -310,6 +340,8 @@ impl RollCall {
         let mut absent = call.expected;
         absent.retain(|node| is_absent(node) && !self.reported.contains_key(node));
         if is_complete {
+            let held = absent.extract_if(.., |node| self.may_be_in_backoff(now, *node)).count();
+            self.is_due |= held > 0;
             self.reported.extend(absent.iter().map(|node| (*node, now)));
             return absent;
         }
@@ -328,12 +360,16 @@ impl RollCall {
 }
 
 impl Call {
-    /// Whether this server had a peer to ask, has dropped no name, and each required name is present.
+    /// Whether this server had a peer to ask, the names have stopped spreading, none was dropped, and each
+    /// required one is present.
     fn is_complete(&self) -> bool {
         let is_present = |name @ &[first, b, c, d]: &ShortId| {
             *name == CONGESTED || self.present.contains(&[first & !REQUIRED, b, c, d])
         };
-        !self.asked.is_empty() && self.log.len() < MAX_RECORDS && self.log.iter().all(is_present)
+        !self.asked.is_empty()
+            && self.quiet_ticks.is_none_or(|ticks| ticks == QUIET_TICKS)
+            && self.log.len() < MAX_RECORDS
+            && self.log.iter().all(is_present)
     }
 
     fn add(&mut self, names: impl Iterator<Item = ShortId>) {

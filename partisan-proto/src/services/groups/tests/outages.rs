@@ -48,6 +48,34 @@ fn two_departures_in_a_short_time_prompt_a_roll_call() {
 }
 
 #[test]
+fn a_new_hub_holds_back_only_its_verdicts_on_clients_that_may_be_in_backoff() {
+    let mut call = RollCall::default();
+    call.become_hub();
+    call.await_clients(at(30));
+    call.on_node_up(at(1), node(5));
+    for (seconds, absent, is_due) in [(10, 5, true), (30, 6, false)] {
+        join(&mut call, node(2), vec![], vec![node(5), node(6)]);
+        assert_eq!(complete(&mut call, at(seconds)).1, [node(absent)]);
+        assert_eq!(call.is_due(), is_due);
+    }
+}
+
+#[test]
+fn a_call_is_void_if_new_names_never_stop_arriving() {
+    for (interval, absent) in [(3, vec![]), (4, vec![node(500)])] {
+        let mut call = RollCall::default();
+        join(&mut call, node(2), vec![], vec![node(500)]);
+        for tick in 0..14 {
+            let names = (tick % interval == 0).then_some([0, 0, 0, 10 + tick]);
+            call.on_names(node(2), Vec::from_iter(names));
+            call.expect_names(&[node(2)], |_| None);
+            call.tick([node(1), node(2)].into_iter(), &[node(2)]);
+        }
+        assert_eq!(complete(&mut call, at(0)).1, absent);
+    }
+}
+
+#[test]
 fn a_hub_calls_the_roll_only_after_it_may_have_lost_its_path_to_another_server() {
     let mut call = RollCall::default();
     call.become_hub();

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
 use partisan_proto::Config;
-use partisan_proto::config::HyParViewConfig;
+use partisan_proto::config::{HyParViewConfig, ManagerConfig, StaticConfig};
 use partisan_sim::draw::{Label, Stream};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
@@ -286,5 +286,57 @@ fn the_clients_of_a_star_keep_their_names_when_its_servers_restart_or_die() {
         let mut departures = nodes.take_departures();
         departures.retain(|(_, subject, _)| (2..6).contains(subject));
         assert_eq!(departures, []);
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_second_restart_of_a_server_fails_no_client_that_is_still_in_backoff() {
+    run(async |simulation| {
+        let nodes = Deployment::start(&simulation, Manager::Star, 24, |_| true).await;
+        pass(30 * SECOND).await;
+        join_all([0, 1].map(|server| simulation.stop(id(server)))).await;
+        pass(90 * SECOND).await;
+
+        [0, 1].into_iter().for_each(|server| simulation.restart(id(server)));
+        pass(2 * SECOND).await;
+        simulation.stop(id(1)).await;
+        simulation.restart(id(1));
+        nodes.take_departures();
+        pass(MINUTE).await;
+
+        let mut departures = nodes.take_departures();
+        departures.retain(|(_, subject, _)| *subject >= SERVERS);
+        assert_eq!(departures, []);
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn two_departures_from_a_long_chain_fail_no_other_node() {
+    const LEN: usize = 36;
+    Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
+        let latency = ms([150, 300][simulation.seed() as usize]);
+        _ = simulation.network().clone().latency(latency, latency + ms(4));
+        let config =
+            Config { manager: ManagerConfig::Static(StaticConfig::default()), ..with_roster() };
+        let cluster = start_unjoined(&simulation, LEN, config).await?;
+        for number in 1..LEN {
+            cluster.node(number).join(cluster.contact(number - 1)).await?;
+        }
+        pass(3 * MINUTE).await;
+
+        let (staying, leaving) = cluster.nodes().split_at(LEN - 2);
+        for node in leaving.iter().rev() {
+            node.shutdown().await;
+            pass(2 * SECOND).await;
+        }
+        for _ in 0..120 {
+            pass(ms(500)).await;
+            for node in staying {
+                assert!(node.roster().await?.len() >= staying.len());
+            }
+        }
+        Ok(())
     });
 }
