@@ -12,8 +12,8 @@ use futures_util::{FutureExt, Stream, StreamExt};
 use partisan_proto::driver::services::{CopyWay, WaitingCopy};
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::topics::{
-    REQUEST_PATIENCE, TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal, TopicServer,
-    WhenFull,
+    REQUEST_PATIENCE, TOPIC_SERVER, TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal,
+    TopicServer, WhenFull,
 };
 use partisan_proto::types::{CallError, Failure};
 use partisan_proto::wire::{AppHeader, Destination};
@@ -323,8 +323,12 @@ impl PublicationGuard<'_> {
         };
 
         let mut way = choose_way();
+        let mut has_woken_server = false;
         while way != CopyWay::PassedOver {
             if way == CopyWay::Later {
+                if !std::mem::replace(&mut has_woken_server, true) {
+                    wake_topic_server(node);
+                }
                 sleep(way.pause()).await;
                 way = choose_way();
                 continue;
@@ -350,6 +354,13 @@ impl PublicationGuard<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Makes the topic server set its timers. This fails only if the server has other input, or has exited.
+fn wake_topic_server(node: &Node) {
+    if let Ok(options) = SendOptions::default().destination(TOPIC_SERVER) {
+        _ = node.try_send_bytes(node.id(), &Bytes::new(), &options);
     }
 }
 

@@ -5,7 +5,8 @@
 //! a publisher that was itself suspended does not blame its peers.
 //!
 //! **A node that is not directly connected** gets relayed copies only while its server answers
-//! probes, because a relay floods the cluster with each copy for a dead node.
+//! probes, because a relay floods the cluster with each copy for a dead node. After a pause or the end
+//! of a session, it gets only a few until it has answered.
 //!
 //! A skipped copy still uses up its sequence number, so the subscribers learn how many they missed.
 
@@ -33,6 +34,8 @@ const BACKPRESSURE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server is probed after this many relayed copies, at most once per [`MIN_PROBE_INTERVAL`].
 const RELAYS_PER_PROBE: u32 = 8;
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// How many copies are relayed within one [`MIN_PROBE_INTERVAL`], before the node has answered in their flow.
+const MAX_UNPROVEN_BURST: u32 = 4;
 /// How long after a probe the server expects more relayed copies, and keeps its fast timer running.
 const RELAY_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of lanes that are remembered. Each dial makes a new one.
@@ -46,6 +49,7 @@ pub(super) struct Progress {
     stalls: OrderedMap<Option<ConnectionId>, Stall>,
     /// The copies that needed a relay since the node was last heard.
     relayed: u32,
+    flow: Option<Flow>,
     /// When the node's server was last probed.
     probed_at: Option<Instant>,
     /// Whether that probe is unanswered.
@@ -57,6 +61,18 @@ pub(super) struct Progress {
     pub(super) dial: Dial,
     /// When a copy last gave up its wait for a dial.
     slow_dial_at: Option<Instant>,
+}
+
+/// The copies that have needed a relay since the last pause, or since the end of the session.
+#[derive(Debug)]
+struct Flow {
+    began_at: Instant,
+    last_at: Instant,
+    relayed: u32,
+    /// Whether the node has been heard since the flow began.
+    is_proven: bool,
+    /// Whether further copies wait for that.
+    is_held: bool,
 }
 
 /// What a copy waits for.
@@ -95,12 +111,17 @@ impl Progress {
         self.relayed = 0;
         self.is_probing = false;
         self.disconnected_at = None;
+        if let Some(flow) = &mut self.flow {
+            flow.is_proven = true;
+            flow.is_held = false;
+        }
     }
 
     /// Records that the session has ended. The probe is left to the first copy that needs it,
     /// because a probe for a dead node floods the cluster.
     pub(super) const fn on_disconnected(&mut self, now: Instant, reason: CloseReason) {
         self.disconnected_at = Some(now);
+        self.flow = None;
         self.was_dropped = matches!(reason, CloseReason::NotWanted);
     }
 
@@ -118,7 +139,7 @@ impl Progress {
     /// Requests a probe if enough copies were relayed since the node was last heard.
     pub(super) fn probe_if_due(&mut self, now: Instant) {
         let is_interval_over = self.probed_at.is_none_or(|at| now.since(at) >= MIN_PROBE_INTERVAL);
-        if self.relayed >= RELAYS_PER_PROBE && is_interval_over {
+        if (self.relayed >= RELAYS_PER_PROBE || self.is_held()) && is_interval_over {
             self.probe(now);
         }
     }
@@ -130,7 +151,13 @@ impl Progress {
     /// Whether a probe may soon be due. The server must poll for that, because a publishing driver
     /// does not wake it.
     pub(super) fn is_relaying(&self, now: Instant) -> bool {
-        self.probed_at.is_some_and(|at| now.since(at) < RELAY_IDLE_TIMEOUT) || self.may_be_dead(now)
+        self.probed_at.is_some_and(|at| now.since(at) < RELAY_IDLE_TIMEOUT)
+            || self.may_be_dead(now)
+            || self.is_held()
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.flow.as_ref().is_some_and(|flow| flow.is_held)
     }
 
     /// Whether the node may have died with its session. The group server declares a dead node
@@ -157,12 +184,43 @@ impl Progress {
 
     /// Counts a copy toward the next probe, if it is relayed.
     pub(super) fn on_copy(&mut self, way: CopyWay) {
-        self.relayed = self.relayed.saturating_add((way == CopyWay::Relayed).into());
+        let count = u32::from(way == CopyWay::Relayed);
+        self.relayed = self.relayed.saturating_add(count);
+        if let Some(flow) = &mut self.flow {
+            flow.relayed = flow.relayed.saturating_add(count);
+        }
     }
 
     /// Decides whether to relay, delay or skip a copy that has no direct route. `when_full` is
     /// `None` for a node before 0.1.3.
     pub(super) fn relay(&mut self, now: Instant, rtt: Rtt, when_full: Option<WhenFull>) -> CopyWay {
+        let way = self.way_by_silence(now, rtt, when_full);
+        self.flow.take_if(|flow| now.since(flow.last_at) >= rtt.scale(RELAY_IDLE_TIMEOUT));
+        let flow = self.flow.get_or_insert(Flow::new(now));
+        flow.last_at = now;
+        if way != CopyWay::Relayed || flow.is_proven {
+            return way;
+        }
+
+        let age = now.since(flow.began_at);
+        let limit = if age < MIN_PROBE_INTERVAL || self.is_probing {
+            MAX_UNPROVEN_BURST
+        } else {
+            RELAYS_PER_PROBE
+        };
+        flow.is_held |= flow.relayed >= limit;
+        // A server that is suspended sends no probe, so no timeout would end the wait.
+        let will_end = self.is_probing || age < BACKPRESSURE_TIMEOUT;
+        if flow.is_held && will_end { CopyWay::Later } else { CopyWay::Relayed }
+    }
+
+    /// Like [`Progress::relay`], but only by how long the node has not answered.
+    pub(super) fn way_by_silence(
+        &mut self,
+        now: Instant,
+        rtt: Rtt,
+        when_full: Option<WhenFull>,
+    ) -> CopyWay {
         if self.may_be_dead(now) {
             self.probe(now);
         } else if self.silence(now) < rtt.scale(NODE_PATIENCE) {
@@ -218,6 +276,12 @@ impl Progress {
     }
 }
 
+impl Flow {
+    const fn new(now: Instant) -> Self {
+        Self { began_at: now, last_at: now, relayed: 0, is_proven: false, is_held: false }
+    }
+}
+
 /// The stall timeout, in polls. It covers a dial, because the server cannot see one.
 fn max_stalled_polls(rtt: Rtt) -> usize {
     (rtt.dial(NODE_PATIENCE).as_millis() / POLL_INTERVAL.as_millis()) as usize
@@ -240,5 +304,37 @@ mod tests {
             });
             assert_eq!(ways, [CopyWay::Later, way, CopyWay::PassedOver]);
         }
+    }
+
+    /// Offers copies at this interval, and returns how many are relayed before one has to wait.
+    fn count_relayed(progress: &mut Progress, from: Instant, interval: Duration) -> usize {
+        let is_relayed = |number: &u32| {
+            let way =
+                progress.relay(from + interval * *number, Rtt::default(), Some(WhenFull::Miss));
+            progress.on_copy(way);
+            way == CopyWay::Relayed
+        };
+        (0..100).take_while(is_relayed).count()
+    }
+
+    #[test]
+    fn only_a_few_copies_of_each_flow_are_relayed_before_the_node_answers() {
+        let millisecond = Duration::from_millis(1);
+        let mut progress = Progress::default();
+        assert_eq!(count_relayed(&mut progress, Instant::ZERO, millisecond), 4);
+        progress.probe_if_due(Instant::ZERO);
+        assert!(progress.is_probing());
+        progress.on_heard();
+        assert_eq!(count_relayed(&mut progress, Instant::ZERO + POLL_INTERVAL, millisecond), 100);
+
+        assert_eq!(count_relayed(&mut progress, Instant::from_secs(5), POLL_INTERVAL), 8);
+    }
+
+    #[test]
+    fn only_a_few_copies_are_relayed_after_a_drop() {
+        let mut progress = Progress::default();
+        progress.on_disconnected(Instant::ZERO, CloseReason::NotWanted);
+        progress.probe(Instant::ZERO);
+        assert_eq!(count_relayed(&mut progress, Instant::ZERO + RELAY_TIMEOUT, Duration::ZERO), 4);
     }
 }

@@ -2,4 +2,5 @@
 
 mod limits;
 mod on_demand;
+mod relays;
 mod slow_receivers;

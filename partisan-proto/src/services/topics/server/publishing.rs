@@ -89,6 +89,9 @@ impl TopicServer {
     /// Decides about a copy that a driver could not send at once. The driver asks again after each
     /// [`CopyWay::pause`], until the copy is sent or skipped. `idle_since` tells since when the
     /// lane of the copy is full and has written nothing.
+    ///
+    /// At the first [`CopyWay::Later`], the driver should send the server an empty message. The copy may wait
+    /// for a probe, which an idle server would send only after up to a second.
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn way_of(
         &mut self,
@@ -184,7 +187,9 @@ impl TopicServer {
             {
                 can_publish = false;
                 self.queue.needs_polling |= self.peers.get(&receiver.server).is_some_and(|peer| {
-                    policy(receiver, peer) == Some(WhenFull::Miss) || peer.progress.is_probing()
+                    policy(receiver, peer) == Some(WhenFull::Miss)
+                        || peer.progress.is_probing()
+                        || peer.progress.is_held()
                 });
             }
         }
@@ -252,7 +257,9 @@ impl TopicServer {
         self.audiences.sweep(cx, |server| {
             let indirect =
                 self.peers.get_mut(&server).filter(|_| !self.discovery.is_connected(server.node));
-            indirect.is_none_or(|peer| peer.progress.relay(now, self.rtt, None) == CopyWay::Relayed)
+            indirect.is_none_or(|peer| {
+                peer.progress.way_by_silence(now, self.rtt, None) == CopyWay::Relayed
+            })
         });
     }
 }
