@@ -69,13 +69,14 @@
 //! | Methods of `Node` | Purpose |
 //! |---|---|
 //! | `handle_with` | Handles an event, and tells the node which mailboxes exist. |
-//! | `send_from` | Names the sender of a message. |
+//! | `send_from`, `on_send_abandoned` | Name the sender of a message, and report that it has given up. |
 //! | `on_processes_stopping` | Announces a shutdown. |
 //! | `receive_broadcasts`, `send_burst` | Process broadcasts in batches. |
 //! | `set_subscriber_state`, `set_subscriber_backlog` | Report full subscribers. |
 //! | `join_seed`, `cancel_join`, `announce_discovery`, `set_dialed_address` | Help to form a cluster. |
 //! | `encrypt`, `change_secrets`, `set_process_grace`, `enable_broadcast_batches`, `let_broadcasts_wait` | Configure the node. |
 //! | `hold_place` (hidden) | Keeps a call that waits for a session in order with other traffic. |
+//! | `take_spared_parents` (hidden) | Names the processes whose requests from peers a driver's own call table refuses. |
 //! | `take_lost_casts` (hidden) | Returns and resets the count of casts that were lost during a wait. |
 //!
 //! # What the log contains

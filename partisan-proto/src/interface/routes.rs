@@ -13,6 +13,7 @@ mod gates;
 mod losses;
 
 pub(crate) use self::gates::Gate;
+use self::losses::NodeLosses;
 pub(crate) use self::losses::Quota;
 
 use alloc::boxed::Box;
@@ -47,7 +48,7 @@ pub struct Routes {
     /// The lanes that are about to open, each with the time until which senders wait for it.
     awaited: SharedMap<LaneId, Instant>,
     /// The destinations that have lost a message during these waits.
-    losses: SharedMap<NodeId, Arc<[(ReceiverId, Quota)]>>,
+    losses: SharedMap<NodeId, NodeLosses>,
     /// Whether this node's driver handles batches of broadcasts.
     pub(crate) has_broadcast_batches: bool,
 }

@@ -27,11 +27,13 @@
 //!   It fails with `Timeout` if it waited for a session on demand, or behind a message of its actor
 //!   that waits for the lane.
 //! - **Up to 256 KiB of casts and actors' messages are queued for a member,** and the rest is
-//!   dropped. `Node::cast` has another 256 KiB, and so has `Process::send`, which then returns an
-//!   error, and fires only its own process's monitors and link. A dropped `cx.send` ends the wait
-//!   for all destinations. A shutdown does not wait for the member. Lost casts and messages are
-//!   logged, and counted in `casts_lost`. An `rpc_cast` counts toward `calls.max_waiting_bytes`
-//!   instead, like a call.
+//!   dropped. `Node::cast` has another 256 KiB. A dropped `cx.send` ends the wait for all
+//!   destinations, and so do dropped casts to more than 65,536. A shutdown does not wait for the
+//!   member. Lost casts and messages are logged, and counted in `casts_lost`. An `rpc_cast` counts
+//!   toward `calls.max_waiting_bytes` instead, like a call.
+//! - **`Process::send` has 256 KiB of its own,** beyond which it waits for the member, like a call.
+//!   If it then fails or is canceled, only its own process's monitors and link fire. A shutdown waits
+//!   up to a second for these messages.
 //! - **A peer can go down right after its up event.** While a node joins, HyParView and the
 //!   client-server manager close some sessions within a round trip. What waits for their lanes then
 //!   fails.

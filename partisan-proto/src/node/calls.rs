@@ -110,6 +110,7 @@ impl OptionalComponents {
                 Change::ProcessEnded { process, reason } => {
                     return calls.on_process_ended(*process, reason);
                 }
+                Change::ParentSpared { process } => return calls.refuse_peers(*process),
                 Change::LaneClosed { connection, .. } => {
                     calls.on_closed(|route| route.connection == *connection);
                 }

@@ -439,6 +439,13 @@ impl Node {
         self.optional.get().into_iter().flat_map(|it| it.processes.parents.spared())
     }
 
+    /// Takes the parents that were spared since the last call. A driver with its own call table passes
+    /// each to `Calls::refuse_peers`.
+    #[doc(hidden)]
+    pub fn take_spared_parents(&mut self) -> Vec<Serial> {
+        self.optional.get_mut().map(|it| it.processes.parents.take_new()).unwrap_or_default()
+    }
+
     /// The signal that asks a process to exit during a graceful shutdown. `None` if the process
     /// does not trap exits.
     #[must_use]
@@ -495,7 +502,8 @@ impl Node {
     }
 
     /// Whether requests or replies are queued under backpressure, or anything is waiting for a
-    /// session on demand or for a lane of a session.
+    /// session on demand or for a lane of a session, or the message of a process for a member that is
+    /// about to connect.
     #[must_use]
     pub fn has_unsent_calls(&self) -> bool {
         self.optional.has_unsent(&self.routes)

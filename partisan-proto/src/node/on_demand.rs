@@ -116,6 +116,10 @@ impl Waiting {
             && total < MAX_TOTAL_BYTES
     }
 
+    pub(super) fn has_process_messages(&self) -> bool {
+        self.cast_bytes.keys().any(|(quota, _)| *quota == Quota::Processes)
+    }
+
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
         self.queues.iter().for_each(|(node, (_, bytes))| (node, bytes).hash(hasher));
         self.cast_bytes.iter().for_each(|load| load.hash(hasher));
@@ -192,10 +196,11 @@ impl Optional {
 
     /// Whether anything is waiting for a session on demand or a lane, or a call frame or a monotonic
     /// value is queued under backpressure. A member that has not connected may be dead, so its queue
-    /// does not count.
+    /// counts only for the messages of processes, whose sends have succeeded.
     pub(super) fn has_unsent(&self, routes: &Routes) -> bool {
         self.get().is_some_and(|OptionalComponents { waiting, calls, deliveries, .. }| {
             waiting.queues.keys().any(|node| !routes.is_connecting(*node))
+                || waiting.has_process_messages()
                 || calls.table.delays_shutdown(routes)
                 || deliveries.has_unsent_values()
         })

@@ -344,6 +344,7 @@ impl Group {
 
     /// Subscribes to the group's changes: first [`MemberChange::Joined`] for each current member,
     /// then each change. A slow subscriber skips changes that have since been undone or superseded.
+    /// Among about 10,000 subscribers on one node, so can a prompt one.
     ///
     /// # Errors
     /// [`GroupError`].

@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 
 use crate::api::Node;
 use crate::driver::connections::{Admit, Outgoing, Payload};
+use crate::driver::on_demand::CastOutcome;
 use crate::driver::processes::Operation;
 use crate::driver::sending::{Awaited, Envelope, SendBlocked};
 use crate::types::error::{NodeError, SendError};
@@ -322,11 +323,32 @@ impl Node {
         options: &SendOptions,
     ) -> Result<(), SendError> {
         let send = options.to_send(to, payload.clone());
-        let can_queue = sender.may_queue(&self.driver.published.load().routes, &send);
-        if can_queue && self.queue_cast(sender, send).await {
-            return Ok(());
+        if !sender.may_queue(&self.driver.published.load().routes, &send) {
+            return self.send_when_possible(to, payload, options).await;
         }
-        self.send_when_possible(to, payload, options).await
+        match self.offer_cast(sender, send).await {
+            CastOutcome::Accepted => Ok(()),
+            CastOutcome::Refused => self.send_when_possible(to, payload, options).await,
+            CastOutcome::Blocked(blocked) => {
+                self.send_after_connecting(to, payload, options).await.map(|()| blocked.on_sent())
+            }
+        }
+    }
+
+    /// Like [`Node::send_when_possible`], but first waits for a member that is about to connect.
+    async fn send_after_connecting(
+        &self,
+        to: NodeId,
+        payload: Bytes,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        let sending = async {
+            self.driver.after_connecting(to).await;
+            self.send_with_retries(to, payload.clone(), options).await
+        };
+        let Some(deadline) = options.deadline else { return sending.await };
+        let result = tokio::time::timeout(deadline, sending).await;
+        result.unwrap_or_else(|_| self.try_send_bytes(to, &payload, options))
     }
 
     /// Like [`Node::queue_cast`], for a cast that needs a session on demand.
@@ -342,13 +364,21 @@ impl Node {
         self.queue_cast(Sender::Task, send).await
     }
 
-    /// Returns whether the core has accepted a message. Waiting for its reply
-    /// keeps that ahead of what this task sends next, with any handle.
+    /// Returns whether the core has accepted a message.
     pub(crate) async fn queue_cast(&self, sender: Sender, send: partisan_proto::Send) -> bool {
+        matches!(self.offer_cast(sender, send).await, CastOutcome::Accepted)
+    }
+
+    /// Passes a message to the core. Waiting for the outcome keeps it ahead of what this task sends
+    /// next, with any handle.
+    async fn offer_cast(&self, sender: Sender, send: partisan_proto::Send) -> CastOutcome {
         let permit = self.driver.operations.room(send.payload.len()).await;
         let (reply, result) = oneshot::channel();
         let operation = Operation::Cast(Box::new((sender, send)), reply);
-        permit.in_order(self.order.sender(), operation).is_ok() && result.await == Ok(true)
+        match permit.in_order(self.order.sender(), operation) {
+            Ok(()) => result.await.unwrap_or(CastOutcome::Refused),
+            Err(_) => CastOutcome::Refused,
+        }
     }
 
     /// Tries to send a payload without waiting. Returns `false` if the sender must wait.

@@ -47,7 +47,7 @@ mod loop_events;
 mod message_tickets;
 pub(crate) mod messaging;
 pub(crate) mod names;
-mod on_demand;
+pub(crate) mod on_demand;
 mod overview;
 pub(crate) mod perform;
 pub(crate) mod processes;

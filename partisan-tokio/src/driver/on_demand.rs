@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use partisan_proto::driver::host::Sender;
 use partisan_proto::driver::queues::Receivers;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
-use partisan_proto::types::{ConnectionId, Ticket};
+use partisan_proto::types::{ConnectionId, Serial, Ticket};
 use partisan_proto::wire::{Destination, Frame};
 use partisan_proto::{CommandError, Event, NodeId, Send};
 use tokio::sync::OwnedMutexGuard;
@@ -16,6 +16,7 @@ use tokio::sync::OwnedMutexGuard;
 use super::Driver;
 use super::connections::Connection;
 use super::event_loop::EventLoop;
+use super::processes::OperationSender;
 use super::sending::Awaited;
 use crate::types::sync::Mutex;
 
@@ -35,6 +36,39 @@ pub(crate) struct CallPlaces {
     pub(super) calls: OrderedMap<Ticket, (NodeId, u64)>,
     /// The last parked call of which the core has been told.
     last_number: u64,
+}
+
+/// What the core has done with a message for a node without a session.
+#[derive(Debug)]
+pub(crate) enum CastOutcome {
+    Accepted,
+    Refused,
+    /// The queue of a connecting member is full, and the sender has to wait.
+    Blocked(BlockedSend),
+}
+
+/// A process's message that waits outside a full queue. Dropping this reports its loss to the core.
+#[derive(Debug)]
+pub(crate) struct BlockedSend {
+    operations: OperationSender,
+    /// The sender and the receiver, until the message is sent.
+    unsent: Option<(Serial, NodeId, Destination)>,
+}
+
+impl BlockedSend {
+    pub(crate) fn on_sent(mut self) {
+        self.unsent = None;
+    }
+}
+
+impl Drop for BlockedSend {
+    fn drop(&mut self) {
+        let Some((process, to, destination)) = self.unsent.take() else { return };
+        self.operations.run(move |it| {
+            it.core.on_send_abandoned(it.now, process, to, &destination, &mut it.out);
+            it.perform_all();
+        });
+    }
 }
 
 /// The driver state that the core can query while it handles an event.
@@ -102,6 +136,15 @@ impl Driver {
         Some(turn)
     }
 
+    /// Waits until the session with a connecting member has opened or failed.
+    pub(crate) async fn after_connecting(&self, node: NodeId) {
+        let mut version = self.version.subscribe();
+        let must_wait = || !self.has_stopped() && self.published.load().routes.is_connecting(node);
+        let ended = async { while must_wait() && version.changed().await.is_ok() {} };
+        // A member that keeps restarting begins a new wait each time.
+        _ = tokio::time::timeout(self.config.connections.handshake_timeout, ended).await;
+    }
+
     /// Waits until no call is parked for a session on demand with this node, so that a signal cannot
     /// overtake one.
     pub(crate) async fn after_parked_calls(&self, node: NodeId) {
@@ -155,6 +198,23 @@ impl EventLoop {
         let result = self.take_reply(ticket, first_action);
         self.perform_all();
         result
+    }
+
+    /// Like [`EventLoop::send_from`], for a sender outside the event loop.
+    pub(crate) fn queue_cast(&mut self, sender: Sender, send: Send) -> CastOutcome {
+        let to = send.to;
+        let destination = send.destination.clone();
+        match (self.send_from(sender, send), sender) {
+            (Ok(()), _) => CastOutcome::Accepted,
+            (Err(CommandError::QueueFull(_)), Sender::WaitingProcess(process))
+                if self.core.routes().is_connecting(to) =>
+            {
+                let operations = self.driver.operations.clone();
+                let unsent = Some((process, to, destination));
+                CastOutcome::Blocked(BlockedSend { operations, unsent })
+            }
+            (Err(_), _) => CastOutcome::Refused,
+        }
     }
 
     /// Seals the queue before the core sends the end marker of a closing session, so that no other

@@ -67,6 +67,7 @@ impl Connections {
             | Change::Relayed { .. }
             | Change::RelayTooLarge { .. }
             | Change::ProcessEnded { .. }
+            | Change::ParentSpared { .. }
             | Change::FullyConnected { .. }
             | Change::ContactFailed { .. }
             | Change::ContactReached { .. }

@@ -5,10 +5,11 @@
 
 use super::Routes;
 use crate::types::NodeId;
+use crate::types::shared_map::SharedMap;
 use crate::wire::{Destination, ReceiverId};
 
 /// How many losses are recorded for one node.
-const MAX_LOSSES: usize = 1_024;
+const MAX_LOSSES: usize = 1 << 16;
 
 /// The parts of a connecting member's queue. Each has its own bound, so none displaces another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,6 +26,13 @@ impl Quota {
     pub(crate) const ALL: [Self; 3] = [Self::Casts, Self::Tasks, Self::Processes];
 }
 
+/// The losses at one node. Each change is published, so it must not copy all of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct NodeLosses {
+    all: SharedMap<(ReceiverId, Quota), ()>,
+    len: usize,
+}
+
 impl Routes {
     /// Whether a message to this destination was dropped during the current wait for its node.
     #[must_use]
@@ -38,7 +46,9 @@ impl Routes {
         destination: &Destination,
         quota: Quota,
     ) -> bool {
-        self.losses.get(node).is_some_and(|it| it.contains(&(ReceiverId::of(destination), quota)))
+        self.losses
+            .get(node)
+            .is_some_and(|it| it.all.contains((ReceiverId::of(destination), quota)))
     }
 
     /// Returns `false` if the node has too many records.
@@ -51,12 +61,14 @@ impl Routes {
         if self.has_loss_in(node, destination, quota) {
             return true;
         }
-        let earlier = self.losses.get(node).map_or(&[][..], |it| it);
-        if earlier.len() >= MAX_LOSSES {
-            return false;
+        if !self.losses.contains(node) {
+            self.losses.insert(node, NodeLosses::default());
         }
-        let all = earlier.iter().copied().chain([(ReceiverId::of(destination), quota)]).collect();
-        self.losses.insert(node, all);
+        let Some(losses) = self.losses.get_mut(node).filter(|it| it.len < MAX_LOSSES) else {
+            return false;
+        };
+        losses.all.insert((ReceiverId::of(destination), quota), ());
+        losses.len += 1;
         self.version += 1;
         true
     }

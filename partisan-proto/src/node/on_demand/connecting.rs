@@ -6,9 +6,9 @@
 //! - An entry waits only for its own lane, and nothing waits for a lane that is open.
 //! - An entry that cannot be sent fails as it would have failed at once.
 //! - [`Sender`] decides which messages are queued.
-//! - A full queue applies no backpressure, because the member may be dead. A further message is
-//!   dropped, which fails monitors, links and later calls: see [`Node::send_from`]. A further signal,
-//!   or plain message of an actor, ends the whole wait.
+//! - A full queue applies backpressure only to a [`Sender::WaitingProcess`], because the member may be
+//!   dead. Any other message is dropped, which fails monitors, links and later calls: see
+//!   [`Node::send_from`]. A further signal, or plain message of an actor, ends the whole wait.
 //! - A signal does not need its lane, because it can take a detour. So during a session it waits
 //!   only if it could overtake something in the queue.
 
@@ -20,7 +20,7 @@ use crate::interface::{
 use crate::messaging::fast_path::SendPath;
 use crate::processes::Losses;
 use crate::processes::host::Sender;
-use crate::types::{ChannelId, CommandError, Instant, NodeId, Ticket, log};
+use crate::types::{ChannelId, CommandError, Instant, NodeId, Serial, Ticket, log};
 use crate::wire::Destination;
 
 /// The bytes in the queue of a node at which a further signal ends the wait.
@@ -63,6 +63,24 @@ impl Node {
         });
         out.wake_at = self.timers.next();
     }
+
+    /// Reports that a [`Sender::WaitingProcess`] has given up a message for which the queue was full. That fires
+    /// the monitors of the process at that node, and its link to the destination.
+    pub fn on_send_abandoned(
+        &mut self,
+        now: Instant,
+        process: Serial,
+        to: NodeId,
+        destination: &Destination,
+        out: &mut Outbox,
+    ) {
+        self.now = self.now.max(now);
+        self.run(out, None, |parts, cx| {
+            let processes = parts.optional.processes(cx);
+            processes.fail_sender(cx, &mut parts.transport, process, to, destination);
+        });
+        out.wake_at = self.timers.next();
+    }
 }
 
 impl Entry {
@@ -95,7 +113,9 @@ impl Parts<'_> {
         let processes = self.optional.processes(cx);
         let sender = match sender {
             Sender::Actor(actor) if processes.is_of_library(actor) => Sender::Library,
-            Sender::Process(process) if !processes.is_watching(process, to, send.channel) => {
+            Sender::Process(process) | Sender::WaitingProcess(process)
+                if !processes.is_watching(process, to, send.channel) =>
+            {
                 return self.send(cx, send);
             }
             sender => sender,
@@ -108,6 +128,9 @@ impl Parts<'_> {
         }
 
         if !self.optional.get_or_create(cx).waiting.has_room_for_cast(to, sender.quota(&send)) {
+            if let Sender::WaitingProcess(_) = sender {
+                return Err(CommandError::QueueFull(to));
+            }
             self.on_overflow(cx, sender, &send);
             return result;
         }
@@ -119,22 +142,19 @@ impl Parts<'_> {
     fn on_overflow(&mut self, cx: &mut Context<'_>, sender: Sender, send: &Send) {
         let Send { to, ref destination, .. } = *send;
         let parts = self.optional.get_or_create(cx);
-        let mut links = parts.waiting.links(to);
-        let mut losses = Losses::default();
         if let Sender::Process(process) = sender {
-            // It gets the error, so the loss concerns neither other processes nor its other links.
-            links.retain(|(_, other)| Destination::of(&(*other).into()) == *destination);
-            losses.add_watcher(Some(process));
-        } else if sender.watcher(send).is_none()
-            && cx.routes.add_loss(to, destination, sender.quota(send))
+            return parts.processes.fail_sender(cx, &mut self.transport, process, to, destination);
+        }
+        if sender.watcher(send).is_some()
+            || !cx.routes.add_loss(to, destination, sender.quota(send))
         {
-            losses.add_destination(destination);
-        } else {
             return self.transport.connections.end_waits(cx, to);
         }
 
+        let mut losses = Losses::default();
+        losses.add_destination(destination);
         parts.processes.fail_monitors(cx, to, &losses);
-        parts.processes.fail_links(cx, &mut self.transport, links, &losses);
+        parts.processes.fail_links(cx, &mut self.transport, parts.waiting.links(to), &losses);
     }
 
     /// Handles an entry that has joined the queue of a node to wait for its lane.

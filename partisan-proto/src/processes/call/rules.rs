@@ -83,6 +83,8 @@ impl<D: CallDriver> Calls<D> {
         let fault = servant.is_none().then_some(CallError::Failed(Failure::NoProcess));
 
         let mut table = self.0.table();
+        let is_refused = server.is_some_and(|server| table.local_only.contains(&server));
+        let fault = fault.or_else(|| is_refused.then_some(CallError::Failed(Failure::Overloaded)));
         wait.is_of_library = purpose.is_of_library(&table, server);
         wait.may_be_system = may_be_system(&payload);
         let call = OpenCall { caller: None, route: Some(route), server, deadline: None, wait };
@@ -244,6 +246,23 @@ impl<D: CallDriver> Calls<D> {
             self.reply(reply_to, Err(Failure::Exited(reason.clone())));
         }
         self.0.table().forget_server(process);
+    }
+
+    /// Makes a spared parent serve only its own node. Later requests from peers fail with `Overloaded`. The
+    /// open ones may have run, so they fail as if the process had exited with its helper.
+    #[doc(hidden)]
+    pub fn refuse_peers(&mut self, process: Serial) {
+        let me = self.0.instance().node;
+        let mut table = self.0.table();
+        table.local_only.insert(process);
+        let mut served = table.open.served_by(process);
+        served.retain(|reply_to| reply_to.node != me);
+        served.iter().for_each(|reply_to| table.drop_later_reply(*reply_to));
+        drop(table);
+
+        for reply_to in served {
+            self.reply(reply_to, Err(Failure::Exited(ExitReason::Shutdown)));
+        }
     }
 
     /// Fails the calls on connections that have closed. The next [`Calls::flush`] drops the replies

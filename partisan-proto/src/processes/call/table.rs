@@ -53,6 +53,8 @@ pub struct CallTable<C> {
     pub(super) of_library: OrderedSet<Serial>,
     /// The processes that send nothing but one stream.
     pub(super) stream_senders: OrderedSet<Serial>,
+    /// The processes that serve only their own node.
+    pub(super) local_only: OrderedSet<Serial>,
     /// The trace contexts of the open calls that this node serves. Most calls have none.
     traces: OrderedMap<ReplyTo, TraceParent>,
 }
@@ -110,6 +112,7 @@ impl<C> CallTable<C> {
             needs_flush: false,
             of_library: OrderedSet::new(),
             stream_senders: OrderedSet::new(),
+            local_only: OrderedSet::new(),
             traces: OrderedMap::new(),
         }
     }
@@ -388,18 +391,19 @@ impl<C> CallTable<C> {
         let ended = self.remove(address, Some(now));
         match &ended {
             None => self.counters.unsent += u64::from(was_waiting),
-            // Remember that the remote caller has left, so that its reply is dropped. Two
-            // generations of entries bound the memory.
-            Some(Ended { caller: None, .. }) => {
-                if self.abandoned[0].len() == ABANDONED_PER_GENERATION {
-                    self.abandoned[1] = mem::take(&mut self.abandoned[0]);
-                }
-                self.abandoned[0].insert(*address);
-            }
+            Some(Ended { caller: None, .. }) => self.drop_later_reply(*address),
             Some(_) => {}
         }
         // A message that was still in the backlog never reached the peer, so the route is cleared.
         ended.map(|call| Ended { route: call.route.filter(|_| !was_waiting), ..call })
+    }
+
+    /// Remembers that a remote caller no longer waits. Two generations of entries bound the memory.
+    pub(super) fn drop_later_reply(&mut self, address: ReplyTo) {
+        if self.abandoned[0].len() == ABANDONED_PER_GENERATION {
+            self.abandoned[1] = mem::take(&mut self.abandoned[0]);
+        }
+        self.abandoned[0].insert(address);
     }
 
     /// Whether a request that is no longer open is known to have been abandoned by its caller.
@@ -410,6 +414,7 @@ impl<C> CallTable<C> {
     pub(super) fn forget_server(&mut self, server: Serial) {
         self.of_library.remove(&server);
         self.stream_senders.remove(&server);
+        self.local_only.remove(&server);
         if let Queues::Here(queues) = &mut self.queues {
             queues.remove(&server);
         }

@@ -19,6 +19,10 @@ pub enum Sender {
     Task,
     /// A server of the library, which has its own retries. Only the casts that it forwards are queued.
     Library,
+    /// Like `Process`, for a sender that can wait. If the queue is full, it gets
+    /// [`QueueFull`](crate::CommandError::QueueFull), and nothing fires. It then sends again once the
+    /// member is no longer connecting, or calls [`Node::on_send_abandoned`](crate::Node::on_send_abandoned).
+    WaitingProcess(Serial),
 }
 
 impl Sender {
@@ -45,7 +49,7 @@ impl Sender {
 
     pub(crate) fn quota(self, send: &Send) -> Quota {
         match self {
-            Self::Process(_) => Quota::Processes,
+            Self::Process(_) | Self::WaitingProcess(_) => Quota::Processes,
             Self::Task if as_cast(&send.payload).is_none() => Quota::Tasks,
             _ => Quota::Casts,
         }
@@ -54,7 +58,7 @@ impl Sender {
     /// The process that may await a reply to this message until one of its monitors or links fires.
     pub(crate) fn watcher(self, send: &Send) -> Option<Serial> {
         match self {
-            Self::Process(process) => Some(process),
+            Self::Process(process) | Self::WaitingProcess(process) => Some(process),
             Self::Actor(actor) if as_cast(&send.payload).is_none() => Some(actor),
             _ => None,
         }

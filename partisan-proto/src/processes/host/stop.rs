@@ -38,7 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///   reverse order. Library servers keep running, so they renew leases and release those of holders
 ///   that have exited. A process that outlasts the grace period is killed.
 /// - **Services.** The library servers exit, within five seconds.
-/// - **Unsent.** Queued requests, replies and broadcasts are sent, within one second.
+/// - **Unsent.** Queued requests, replies, broadcasts and messages of processes are sent, within one
+///   second.
 /// - **Goodbye.** The node notifies its peers. A node that retires leaves its cluster before that.
 ///
 /// A supervised actor that does not trap exits may finish its handler until shortly before the
@@ -59,6 +60,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// - a child's timeout expires, or
 /// - a process stays in one handler for 0.25 to 0.5 s, even to serve a `terminate`. A spared one counts
 ///   only in its own turn, and one that traps exits only until it is asked to exit.
+///
+/// Only its own node can still call it. The open requests of other nodes fail with `Exited(Shutdown)`, and
+/// later ones with `Overloaded`.
 ///
 /// Its time extends the processes' phase, the wait for functions and casts, the running timeouts of
 /// children, and the deadline of the handlers whose turns it may have delayed. It extends neither the

@@ -39,6 +39,26 @@ impl Processes {
             || (channel == ChannelId::DEFAULT && self.links.of(process).any(|it| it.node == node))
     }
 
+    /// Reports a loss that its sender knows of, so it concerns neither other processes nor other links.
+    pub(crate) fn fail_sender(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        process: Serial,
+        node: NodeId,
+        destination: &Destination,
+    ) {
+        let is_target = |other: &ProcessId| {
+            other.node == node && Destination::of(&(*other).into()) == *destination
+        };
+        let links =
+            self.links.of(process).filter(is_target).map(|other| (process, other)).collect();
+        let mut losses = Losses::default();
+        losses.add_watcher(Some(process));
+        self.fail_monitors(cx, node, &losses);
+        self.fail_links(cx, transport, links, &losses);
+    }
+
     /// Fires the application's monitors at `node` that the losses concern.
     pub(crate) fn fail_monitors(&mut self, cx: &mut Context<'_>, node: NodeId, losses: &Losses) {
         let concerned = self.watches.at(node).filter(|(monitor, watched)| {

@@ -3,12 +3,14 @@
 //! - On threads, a parent can be killed while it asks for the spawn. The spawn then fails, because
 //!   the link would have ended the new process.
 //! - A shutdown stops a linked process at once, but a supervised parent only in its turn. So that
-//!   exit does not end the parent, within the limits that `Stop` describes.
+//!   exit does not end the parent, within the limits that `Stop` describes. But the parent no longer
+//!   serves other nodes, because it could confirm work that only its helper would have done.
 
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
 use super::Processes;
-use crate::interface::Context;
+use crate::interface::{Change, Context};
 use crate::types::ordered::OrderedSet;
 use crate::types::{ExitReason, Serial};
 
@@ -23,6 +25,8 @@ pub(crate) struct Parents {
     can_spare: Option<bool>,
     /// The parents that have outlived a linked process because of the shutdown.
     spared: OrderedSet<Serial>,
+    /// Those of them that the driver has not taken yet.
+    new: Vec<Serial>,
 }
 
 impl Parents {
@@ -36,6 +40,10 @@ impl Parents {
 
     pub(crate) fn spared(&self) -> impl Iterator<Item = Serial> {
         self.spared.iter().copied()
+    }
+
+    pub(crate) fn take_new(&mut self) -> Vec<Serial> {
+        core::mem::take(&mut self.new)
     }
 
     pub(super) fn on_exit(&mut self, process: Serial, reason: &ExitReason) {
@@ -68,7 +76,10 @@ impl Processes {
             let id = self.id(cx, parent);
             if self.links.contains(process, id) {
                 self.unlink(cx, process, id);
-                self.parents.spared.insert(parent);
+                if self.parents.spared.insert(parent) {
+                    self.parents.new.push(parent);
+                    cx.change(Change::ParentSpared { process: parent });
+                }
             }
         }
     }

@@ -312,9 +312,11 @@ impl Process {
     /// Sends a message, best effort, as [`Node::send`] does.
     ///
     /// If a monitor or link of this process waits for a member that is about to connect, up to
-    /// 256 KiB of such messages are queued behind it, even if the future is dropped. A loss then
-    /// fires this process's monitors at that node, and its link to the destination. Links cover only
-    /// the default channel.
+    /// 256 KiB of such messages are queued behind it, even if the future is dropped. Beyond that, this
+    /// waits for the member, for `connections.handshake_timeout` at most. If a queued message is lost,
+    /// or such a wait fails or is canceled, this process's monitors at that node fire, and so does its
+    /// link to the destination. Links cover only the default channel. A graceful shutdown waits up to a
+    /// second for the queued messages.
     ///
     /// # Errors
     /// As [`Node::send`]. Sending to a process that has ended is not an error.
@@ -340,7 +342,7 @@ impl Process {
     }
 
     fn as_sender(&self) -> Sender {
-        Sender::Process(self.state.id.serial)
+        Sender::WaitingProcess(self.state.id.serial)
     }
 
     /// Monitors a process (`monitor/2`). When it exits, this process receives

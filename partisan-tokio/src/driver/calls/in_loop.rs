@@ -54,6 +54,13 @@ impl EventLoop {
         Calls(self.adapter()).call(call, caller);
     }
 
+    /// Stops serving peers in the processes that the shutdown has just spared.
+    pub(crate) fn refuse_peers_of_spared_parents(&mut self) {
+        for process in self.core.take_spared_parents() {
+            Calls(CallAdapter::new(&self.driver)).refuse_peers(process);
+        }
+    }
+
     /// Cleans up the calls of exited processes and closed connections.
     pub(crate) fn end_calls(&mut self) {
         let adapter = || CallAdapter::new(&self.driver);

@@ -21,6 +21,7 @@ use super::order::{InFlight, Sender};
 use super::spawn::Spawn;
 use crate::driver::calls::Caller;
 use crate::driver::event_loop::EventLoop;
+use crate::driver::on_demand::CastOutcome;
 use crate::types::error::NodeError;
 use crate::types::send_gate::SendGate;
 
@@ -33,9 +34,8 @@ pub(crate) enum Operation {
     Act(Serial, Box<ProcessAct>),
     /// A command that must keep its order among the other operations.
     Command(Command, oneshot::Sender<Result<Answer, CommandError>>),
-    /// A cast, or a message of this actor, for a node without a session. The reply says whether the
-    /// core has accepted it.
-    Cast(Box<(host::Sender, partisan_proto::Send)>, oneshot::Sender<bool>),
+    /// A cast, or a message of this actor, for a node without a session.
+    Cast(Box<(host::Sender, partisan_proto::Send)>, oneshot::Sender<CastOutcome>),
     Spawn(Box<Spawn>),
     Register(Serial, ProcessName, oneshot::Sender<Result<(), NodeError>>),
     Unregister(ProcessName, oneshot::Sender<Result<(), NodeError>>),

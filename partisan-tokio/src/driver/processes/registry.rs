@@ -157,7 +157,7 @@ impl EventLoop {
             }
             Operation::Cast(cast, reply) => {
                 let (sender, send) = *cast;
-                _ = reply.send(self.send_from(sender, send).is_ok());
+                _ = reply.send(self.queue_cast(sender, send));
             }
             Operation::Spawn(spawn) => self.spawn(*spawn),
             Operation::Register(process, name, reply) => {

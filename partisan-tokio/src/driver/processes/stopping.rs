@@ -102,6 +102,8 @@ impl EventLoop {
     }
 
     fn poll_stop(&mut self, has_functions: bool) -> Option<StopStep> {
+        self.refuse_peers_of_spared_parents();
+
         // Move `stop` out temporarily, because `observe` needs to borrow `self.processes`.
         let mut stop = self.processes.stopping.as_mut()?.stop.take()?;
         let now = self.driver.clock();

@@ -139,6 +139,10 @@ mod helper_beside_other_tree {
     in_virtual_time!(helper_beside_other_tree);
 }
 
+mod peers_without_helper {
+    in_virtual_time!(peers_without_helper);
+}
+
 mod linked_helper {
     in_virtual_time!(linked_helper);
 }

@@ -4,14 +4,16 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use partisan_proto::processes::behaviour::supervisor::{Backoff, Shutdown, Strategy};
 use partisan_proto::processes::behaviour::{
-    AsyncContext, AsyncServer, AsyncServerProcess, ChildSpec, Protocol, ServerRef, Supervisor,
-    SupervisorProcess,
+    AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, ChildSpec, GenServer, Init,
+    Next, Protocol, ServerProcess, ServerRef, Supervisor, SupervisorProcess,
 };
+use partisan_proto::processes::{ActorContext, Input};
+use partisan_proto::types::Target;
 use partisan_proto::{Duration, ExitReason, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Case;
-use super::scripted::{Log, Scripted, name};
+use super::scripted::{Log, Scripted, describe, name};
 
 const MOMENT: Duration = Duration::from_millis(50);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -27,6 +29,8 @@ enum Step {
     /// Calls a worker, and logs whether it has replied.
     Call(String),
     Cast(String, Vec<Self>),
+    /// Sends an empty message to the process `peer` on a node.
+    Tell(NodeId),
 }
 
 fn say(line: &str) -> Step {
@@ -64,6 +68,9 @@ impl Worker {
                         cx.call(&ServerRef::<Self>::named(node, name(&id)), &(), Some(HOUR)).await;
                     self.log.push(if reply.is_ok() { "replied" } else { "failed" });
                 }
+                Step::Tell(peer) => {
+                    cx.act(move |cx| cx.send(&(peer, name("peer")).into(), Default::default()))
+                }
                 Step::Cast(id, steps) => {
                     cx.cast(&ServerRef::<Self>::named(node, name(&id)), &steps).unwrap();
                 }
@@ -91,6 +98,33 @@ impl AsyncServer for Worker {
 
     async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
         self.perform(self.terminate.clone(), cx).await;
+    }
+}
+
+/// Has a linked helper, and defers each reply for good.
+#[derive(Debug)]
+struct Silent;
+
+impl Protocol for Silent {
+    type Call = ();
+    type Reply = ();
+    type Cast = ();
+}
+
+impl GenServer for Silent {
+    type Continue = ();
+
+    fn init(&mut self, cx: &mut ActorContext<'_>) -> Init<Self> {
+        cx.spawn_link(Box::new(Scripted::new(|_, _| {})));
+        Init::Run(Next::Wait)
+    }
+
+    fn handle_call(&mut self, (): (), _: Caller<()>, _: &mut ActorContext<'_>) -> CallResult<Self> {
+        CallResult::later()
+    }
+
+    fn handle_cast(&mut self, (): (), _: &mut ActorContext<'_>) -> Next<Self> {
+        Next::Wait
     }
 }
 
@@ -215,6 +249,36 @@ pub(super) fn linked_helper(_: [NodeId; 3], log: &Log) -> Case {
         .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
         .child(Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save));
     case(supervisor, true, &["ready", "replied"])
+}
+
+/// Without its helper, the parent answers only its own node. A call that it had not answered fails too.
+pub(super) fn peers_without_helper([peer, node, _]: [NodeId; 3], log: &Log) -> Case {
+    let silent = ChildSpec::new("silent", || ServerProcess::new(Silent));
+    let started =
+        vec![Step::Sleep(MOMENT), Step::Tell(peer), Step::Sleep(10 * MOMENT), say("ready")];
+    let save = vec![Step::Sleep(10 * MOMENT), Step::Call("database".into())];
+    let supervisor = Supervisor::new(Strategy::OneForOne)
+        .child(silent.name(name("silent")))
+        .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
+        .child(Worker::child(log, "store", started, save));
+
+    let call = move |cx: &mut ActorContext<'_>, id: &str| {
+        let request = ServerRef::<Worker>::write_call(&()).unwrap();
+        cx.call(Target::from((node, name(id))).into(), request, Some(HOUR))
+    };
+    let shared = log.clone();
+    let calls = Scripted::on_input(move |cx, input| match input {
+        Input::Message { .. } => _ = call(cx, "silent"),
+        answer => {
+            shared.push(describe(&answer));
+            if shared.len() == 2 {
+                call(cx, "database");
+            }
+        }
+    });
+    let mut case = case(supervisor, true, &["ready", "exited shutdown", "Overloaded", "replied"]);
+    case.processes.insert(0, (0, "peer", calls));
+    case
 }
 
 /// Like [`linked_helper`], beside a second tree that has to save. The parent then exits with its helper.

@@ -2,9 +2,10 @@
 
 use std::error::Error;
 
+use futures_util::FutureExt;
 use partisan_proto::config::OnDemandConfig;
 use partisan_proto::processes::behaviour::ServerRef;
-use partisan_proto::{CommandError, Config, ExitReason, NodeId, ProcessId};
+use partisan_proto::{CommandError, Config, Duration, ExitReason, NodeId, ProcessId, Signal};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tests::tcp_config;
@@ -263,7 +264,8 @@ fn heartbeats_displace_no_cast_and_fail_no_call_or_link_to_another_process() {
         let mut exit = node.monitor(task.id()).await?;
         for round in 0..BURST {
             node.cast(listener, &row()).await;
-            assert_eq!(task.send(listener, &row()).await.is_ok(), round < BURST / 2);
+            let hurried = SendOptions::default().deadline(Duration::ZERO);
+            assert_eq!(task.send_on(listener, &row(), &hurried).await.is_ok(), round < BURST / 2);
         }
         let [listener, target] =
             [listener, target].map(|it| node.server(ServerRef::<Numbers>::new(it)));
@@ -300,20 +302,94 @@ async fn monitors_and_links_report_each_loss_while_a_member_connects_over_tcp() 
 }
 
 #[test]
-fn a_send_that_returns_its_error_fails_nothing_of_other_processes() {
-    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+fn a_send_that_gives_up_at_the_bound_fires_only_the_monitors_and_the_link_of_its_process() {
+    Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = LocalCluster::builder(3).driver(simulation.driver()).start().await?;
         let target = cluster.node(1).spawn_actor(server(&Log::default())).await?;
         let node = cluster.node(2);
-        let sender = node.attach(SpawnOptions::default()).await?;
+        let mut sender = node.attach(SpawnOptions::default().trap_exit()).await?;
+        let mut bystander = node.attach(SpawnOptions::default().trap_exit()).await?;
+        _ = simulation.network().clone().latency(ms(10), ms(10));
+        learn_of_member(&cluster).await?;
+
+        for process in [&bystander, &sender] {
+            process.link(target).await;
+            process.monitor(target).await;
+        }
+        let row = row();
+        if simulation.seed() == 0 {
+            let hurried = SendOptions::default().deadline(ms(1));
+            while sender.send_on(target, &row, &hurried).await.is_ok() {}
+        } else {
+            while tokio::time::timeout(ms(1), sender.send(target, &row)).await.is_ok() {}
+        }
+        assert!(matches!(sender.receive().await, Some(Input::Signal(Signal::Down { .. }))));
+        assert!(matches!(sender.receive().await, Some(Input::Signal(Signal::Exit { .. }))));
+
+        node.server(ServerRef::<Numbers>::new(target)).call(&()).await?;
+        assert!(tokio::time::timeout(TIMEOUT, bystander.receive()).await.is_err());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_linked_sender_waits_at_the_bound_and_its_shutdown_waits_for_the_queue() {
+    Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = LocalCluster::builder(3).driver(simulation.driver()).start().await?;
+        let stored = Log::default();
+        let store = cluster.node(1).spawn_actor(server(&stored)).await?;
+        let mut sender = cluster.node(2).attach(SpawnOptions::default().trap_exit()).await?;
+        _ = simulation.network().clone().latency(ms(50), ms(50));
+        learn_of_member(&cluster).await?;
+
+        let rows = [1, 3 * BURST][simulation.seed() as usize];
+        sender.link(store).await;
+        for _ in 0..rows {
+            sender.send(store, &row()).await?;
+        }
+        assert!(sender.receive().now_or_never().is_none(), "the link holds");
+        sender.unlink(store).await;
+        cluster.node(2).shutdown().await;
+        sleep_until(Instant::now() + SECOND).await;
+        assert_eq!(stored.len(), rows);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_dead_member_holds_up_a_watched_sender_only_once() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let (cluster, dead) = with_dead_member(&simulation).await?;
+        let mut sender = cluster.node(2).attach(SpawnOptions::default()).await?;
+        sender.monitor(dead).await;
+
+        let began = Instant::now();
+        for round in 0..BURST {
+            assert_eq!(sender.send(dead, &row()).await.is_ok(), round < BURST / 2);
+            assert_eq!(began.elapsed().is_zero(), round < BURST / 2);
+        }
+        assert!(began.elapsed() <= TIMEOUT);
+        assert!(matches!(sender.receive().await, Some(Input::Signal(Signal::Down { .. }))));
+        Ok(())
+    });
+}
+
+#[test]
+fn casts_to_thousands_of_others_break_no_link_and_fail_no_call() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = LocalCluster::builder(3).driver(simulation.driver()).start().await?;
+        let store = cluster.node(1).spawn_actor(server(&Log::default())).await?;
+        let node = cluster.node(2);
         let mut bystander = node.attach(SpawnOptions::default().trap_exit()).await?;
         learn_of_member(&cluster).await?;
 
-        bystander.link(target).await;
-        bystander.monitor(target).await;
-        sender.monitor(target).await;
-        while sender.send(target, &row()).await.is_ok() {}
-        node.server(ServerRef::<Numbers>::new(target)).call(&()).await?;
+        bystander.link(store).await;
+        let text = "x".repeat(4 << 10);
+        for session in 0..1_500 {
+            node.cast((store.node, name(&format!("session-{session}"))), &text).await;
+        }
+        assert!(node.counters().casts_lost > 1_400);
+        node.server(ServerRef::<Numbers>::new(store)).call(&()).await?;
         assert!(tokio::time::timeout(TIMEOUT, bystander.receive()).await.is_err());
         Ok(())
     });

@@ -486,13 +486,14 @@ fn no_loss_is_silent_if_the_session_opens_and_its_lane_does_not() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_dropped_cast_fails_only_its_destination_until_too_many_have_failed() {
     let (mut world, [_, silent]) = with_silent_member(mesh());
     let other = move |serial: u64| ProcessId { serial: Serial(1_000 + serial), ..silent };
     let inputs = Log::default();
     let flood = client(&inputs, move |cx| {
         (0..5_000).for_each(|_| cast(cx, silent, 1));
-        (1..1_024).for_each(|serial| cast(cx, other(serial), 1));
+        (1..1 << 16).for_each(|serial| cast(cx, other(serial), 1));
         for process in [silent, other(0)] {
             cx.monitor(process);
             cx.link(process);
@@ -504,7 +505,7 @@ fn a_dropped_cast_fails_only_its_destination_until_too_many_have_failed() {
     let failures = ["down no connection", "exit no connection", "NotSent NotYetConnected"];
     assert_eq!(without_nodes(&inputs), failures);
 
-    world.spawn(2, client(&Log::default(), move |cx| cast(cx, other(1_024), 1))).unwrap();
+    world.spawn(2, client(&Log::default(), move |cx| cast(cx, other(1 << 16), 1))).unwrap();
     world.run_for(2 * MOMENT);
     assert_eq!(without_nodes(&inputs), failures.repeat(2));
 }
