@@ -8,7 +8,9 @@ use super::subscriptions::matches_node;
 use super::{Processes, Watched, send};
 use crate::config::{ManagerConfig, ProcessConfig};
 use crate::interface::{Action, Change, Context, NodeFilter, ReachNews, Signal, Transport};
-use crate::types::{CloseReason, ExitReason, Instance, MonitorId, NodeId, NodeSpec, Serial};
+use crate::types::{
+    CloseReason, Duration, ExitReason, Instance, MonitorId, NodeId, NodeSpec, Serial,
+};
 use crate::wire::ProcessMessage;
 
 impl Processes {
@@ -193,6 +195,10 @@ impl Processes {
         let has_changing_neighbors =
             manager.has_partial_view() && *manager != ManagerConfig::Custom;
         let max_topics = cx.config.processes.max_topics;
+        let client_backoff = match manager {
+            ManagerConfig::ClientServer(star) => star.retry_most,
+            _ => Duration::ZERO,
+        };
         for (applies, update) in [
             (has_changing_neighbors, ReachNews::NeighborsChange),
             (is_on_demand, ReachNews::OnDemand),
@@ -200,10 +206,7 @@ impl Processes {
             (cx.config.roster, ReachNews::Roster),
             (max_topics > ProcessConfig::DEFAULT_MAX_TOPICS, ReachNews::MaxTopics(max_topics)),
             (is_star_server(cx, &cx.me.spec), ReachNews::StarServer(cx.me.instance.node)),
-            (
-                is_star_server(cx, &cx.me.spec),
-                ReachNews::ClientBackoff(cx.config.max_dial_backoff()),
-            ),
+            (is_star_server(cx, &cx.me.spec), ReachNews::ClientBackoff(client_backoff)),
         ] {
             if applies && self.is_of_library(serial) {
                 cx.act(Action::Signal { process: serial, signal: Signal::Reach(update) });

@@ -69,7 +69,8 @@
 //! nodes. A second fault within that time can add a few seconds, because a node that changes sides brings newer
 //! heartbeats. When a partition heals, each side learns the processes of the other.
 //!
-//! A roll call takes four seconds, and sends four bytes for each node on each link. Restarts count as
+//! A roll call takes four seconds, and sends four bytes for each node on each link, or eight in a
+//! static or custom overlay. Restarts count as
 //! departures, so it recurs during a fast rolling restart.
 //!
 //! A node that returns from a partition can revive a dead one for some seconds, or keep it listed, if it
@@ -81,7 +82,7 @@
 //! - Only one departure shows, as when a chain of static peers breaks.
 //! - Bulk data delays a link of the overlay by more than a second for all that time.
 //! - The observer has no neighbor.
-//! - The observer is more than about ten hops from the farthest node, so that a roll call cannot reach all.
+//! - In a static or custom overlay, the observer is more than about ten hops from the farthest node.
 //! - Two servers of a star were connected only through their clients.
 //! - The participants of the [roll call](#the-roll-call) are connected only through other nodes.
 //! - A node that is not a participant has no participant as a neighbor, or fails to list its links within 3 s,
@@ -150,7 +151,7 @@
 //! after a session between them has ended, or at the first departure after a revival. A roll call
 //! waits while bulk data delays the `default` channel between two participants by more than a second.
 //!
-//! After an outage of all servers of a star, healthy clients may wait for up to `connections.retry_most`
+//! After an outage of all servers of a star, healthy clients may wait for up to their manager's `retry_most`
 //! before they dial again. So for that long after its own start, a server suspects no absent node that
 //! has not connected to it yet. It assumes that the clients have the same setting.
 //!

@@ -14,7 +14,8 @@
 //! - Nodes before 0.1.9 and those without a group server take no part, so live nodes behind them would be
 //!   absent. A server therefore asks such a *silent* peer for its neighbors. Their names spread as *required*, and
 //!   the call is void unless they are all present.
-//! - A call is also void if new names never stop arriving, because the overlay is then too long for it.
+//! - A static or custom overlay can be too long for the names to cross it. There, a server names its partners as
+//!   required, and only they name themselves as present. So the call is void while names are still on their way.
 //! - In a star only the hubs take part, after a session between two of them has ended, or at the first
 //!   departure after a revival. Their clients are silent peers. A hub that has just started holds back its
 //!   verdicts on the clients that may still be waiting to dial it.
@@ -54,8 +55,6 @@ const CONGESTED: ShortId = [0xff; 4];
 const REQUIRED: u8 = 0x80;
 /// The ticks after which a peer that has sent no names is silent.
 const ANSWER_TICKS: u8 = 3;
-/// The names have stopped spreading after this many ticks without a new one.
-const QUIET_TICKS: u8 = 4;
 /// How often an incomplete call is repeated, because the overlay may still have been changing.
 const MAX_REPEATS: u8 = 2;
 /// The maximum number of names in one message.
@@ -101,8 +100,8 @@ struct Call {
     answered: OrderedSet<NodeId>,
     /// The silent peers, by the number of the request for their neighbors.
     requests: OrderedMap<u64, NodeId>,
-    /// The ticks since a partner last sent a new name. It stays at [`QUIET_TICKS`] once it has reached that.
-    quiet_ticks: Option<u8>,
+    /// The partners that have to name themselves.
+    self_named: OrderedSet<NodeId>,
 }
 
 impl RollCall {
@@ -209,11 +208,7 @@ impl RollCall {
             call.answered.insert(from);
             // A peer that seemed silent has now named its neighbors itself.
             let reply = Some(reply_of(from)).filter(|it| call.present.contains(&required(*it)));
-            let known = call.log.len();
             call.add(names.into_iter().chain(reply));
-            if call.log.len() > known && call.quiet_ticks != Some(QUIET_TICKS) {
-                call.quiet_ticks = Some(0);
-            }
         }
     }
 
@@ -238,6 +233,7 @@ impl RollCall {
     /// Notes the end of a session. After a ping timeout, the call no longer depends on a partner that was late.
     pub(super) fn on_node_down(&mut self, me: NodeId, node: NodeId, reason: CloseReason) {
         let Some(call) = &mut self.call else { return };
+        call.vouch_for(node);
         let is_unanswered = call.probes.values().any(|(partner, _)| *partner == node);
         call.probes.retain(|_, (partner, _)| *partner != node);
         let has_heard_others = self.is_hub || call.answered.iter().any(|other| *other != node);
@@ -289,6 +285,12 @@ impl RollCall {
         self.unanswered.extend(call.requests.keys().copied());
     }
 
+    /// Makes those of the partners that were asked in time name themselves.
+    pub(super) fn require_own_names(&mut self, partners: &[NodeId]) {
+        let Some(call) = &mut self.call else { return };
+        call.self_named.extend(partners.iter().copied().filter(|it| call.asked.contains_key(it)));
+    }
+
     /// Takes the reply to a request, if that was a probe or for the neighbors of a silent peer.
     pub(super) fn on_reply(&mut self, request: u64, reply: &[u8]) {
         let Some(call) = &mut self.call else { return };
@@ -301,6 +303,7 @@ impl RollCall {
         {
             let neighbors = eager.into_iter().chain(lazy).map(|node| required(short_id(node)));
             call.add(neighbors.chain([reply_of(peer)]));
+            call.vouch_for(peer);
         }
     }
 
@@ -312,8 +315,11 @@ impl RollCall {
     ) -> Vec<(NodeId, MemberMessage)> {
         let Some(call) = &mut self.call else { return Vec::new() };
         call.ticks_left = call.ticks_left.saturating_sub(1);
-        call.quiet_ticks = call.quiet_ticks.map(|ticks| QUIET_TICKS.min(ticks + 1));
-        call.add(witnessed.map(short_id));
+        let names = Vec::from_iter(witnessed.map(|node| match call.self_named.contains(&node) {
+            true => required(short_id(node)),
+            false => short_id(node),
+        }));
+        call.add(names.into_iter());
 
         let mut messages = Vec::new();
         for &partner in partners {
@@ -360,16 +366,19 @@ impl RollCall {
 }
 
 impl Call {
-    /// Whether this server had a peer to ask, the names have stopped spreading, none was dropped, and each
-    /// required one is present.
+    /// Whether this server had a peer to ask, has dropped no name, and each required name is present.
     fn is_complete(&self) -> bool {
         let is_present = |name @ &[first, b, c, d]: &ShortId| {
             *name == CONGESTED || self.present.contains(&[first & !REQUIRED, b, c, d])
         };
-        !self.asked.is_empty()
-            && self.quiet_ticks.is_none_or(|ticks| ticks == QUIET_TICKS)
-            && self.log.len() < MAX_RECORDS
-            && self.log.iter().all(is_present)
+        !self.asked.is_empty() && self.log.len() < MAX_RECORDS && self.log.iter().all(is_present)
+    }
+
+    /// Names a partner that will not name itself, because it is silent or its session has ended.
+    fn vouch_for(&mut self, partner: NodeId) {
+        if self.self_named.remove(&partner) {
+            self.add([short_id(partner)].into_iter());
+        }
     }
 
     fn add(&mut self, names: impl Iterator<Item = ShortId>) {
@@ -413,6 +422,9 @@ impl GroupServer {
         self.roll_call.probe(cx.now(), me, &partners, |partner| send_probe(cx, partner));
         let is_useful = self.roll_call.needs_neighbors(self.is_hub(me) || self.has_neighbor_churn);
         self.roll_call.expect_names(&peers, |peer| is_useful.then(|| request_neighbors(cx, peer)));
+        if self.is_partial && !self.has_neighbor_churn && !self.is_hub(me) {
+            self.roll_call.require_own_names(&partners);
+        }
         let witnessed = self.connected.keys().copied().chain([me]);
         for (partner, message) in self.roll_call.tick(witnessed, &partners) {
             Self::send(cx, partner, message.write());

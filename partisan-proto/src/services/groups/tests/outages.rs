@@ -61,16 +61,19 @@ fn a_new_hub_holds_back_only_its_verdicts_on_clients_that_may_be_in_backoff() {
 }
 
 #[test]
-fn a_call_is_void_if_new_names_never_stop_arriving() {
-    for (interval, absent) in [(3, vec![]), (4, vec![node(500)])] {
+fn a_call_along_a_chain_is_void_until_the_names_of_its_last_node_have_arrived() {
+    // Node 2 is the partner of this one, and of node 3.
+    let of_second = vec![[0, 0, 0, 2], [0x80, 0, 0, 3]];
+    for (of_third, absent) in [(vec![], vec![]), (vec![[0, 0, 0, 3]], vec![node(9)])] {
         let mut call = RollCall::default();
-        join(&mut call, node(2), vec![], vec![node(500)]);
-        for tick in 0..14 {
-            let names = (tick % interval == 0).then_some([0, 0, 0, 10 + tick]);
-            call.on_names(node(2), Vec::from_iter(names));
-            call.expect_names(&[node(2)], |_| None);
-            call.tick([node(1), node(2)].into_iter(), &[node(2)]);
-        }
+        call.join(15, vec![node(3), node(9)]);
+        call.expect_names(&[node(2)], |_| None);
+        call.require_own_names(&[node(2)]);
+        let messages = call.tick([node(1), node(2)].into_iter(), &[node(2)]);
+        let names = vec![[0, 0, 0, 1], [0x80, 0, 0, 2]];
+        assert_eq!(messages, [(node(2), MemberMessage::Present { ticks_left: 14, names })]);
+
+        call.on_names(node(2), [of_second.clone(), of_third].concat());
         assert_eq!(complete(&mut call, at(0)).1, absent);
     }
 }

@@ -11,11 +11,14 @@ use tokio::time::Instant;
 
 use super::paths::Paths;
 use crate::ledger::Ledger;
-use crate::support::managers::Manager;
+use crate::support::managers::{Manager, SERVERS};
 use crate::support::{Outcome, id, ms, name, pass};
 
 /// How long a roster may be wrong after a fault.
 pub(super) const MAX_DELAY: Duration = Duration::from_secs(30);
+/// How long after its start a star's server may list a node that has not dialed it. That is the clients' longest
+/// backoff, the end of a running roll call and one more, and the verdicts of the server and of its clients.
+const MAX_HOLD_BACK: Duration = Duration::from_secs(50);
 
 pub(super) struct Deployment {
     simulation: Simulation,
@@ -37,6 +40,8 @@ struct State {
     /// One side of the current network partition.
     cut_off: Vec<usize>,
     paths: Paths,
+    /// When each server of a star has started, and its peers since then.
+    servers: BTreeMap<usize, (Instant, BTreeSet<usize>)>,
     /// When each observer began to list each of its nodes.
     listed_at: BTreeMap<(usize, usize), Instant>,
     /// Who has failed whom, although the two had been connected for [`MAX_DELAY`].
@@ -132,11 +137,15 @@ impl Deployment {
             let peers = self.working_sessions(&numbers);
             let mut state = self.state();
             state.paths.update(numbers.len(), &peers);
+            for (server, (_, heard)) in &mut state.servers {
+                heard.extend(peers.get(server).into_iter().flatten());
+            }
 
             let wrong = std::mem::take(&mut state.false_failures);
             ledger.check("no node fails a healthy one", wrong.is_empty(), || format!("{wrong:?}"));
-            let wrong =
+            let mut wrong =
                 Vec::from_iter(state.paths.apart_for(MAX_DELAY).filter(|it| state.is_stale(*it)));
+            wrong.retain(|pair| self.manager != Manager::Star || !state.may_be_in_backoff(*pair));
             ledger
                 .check("no node lists one that is gone", wrong.is_empty(), || format!("{wrong:?}"));
         }
@@ -225,7 +234,20 @@ impl State {
         listed_at.is_some_and(|at| at.elapsed().max(self.paths.down_for(subject)) > MAX_DELAY)
     }
 
+    /// Whether the observer relies on a new server, which the subject has not dialed yet.
+    fn may_be_in_backoff(&self, (observer, subject): (usize, usize)) -> bool {
+        self.servers.iter().any(|(server, (started_at, heard))| {
+            started_at.elapsed() < MAX_HOLD_BACK
+                && *server != subject
+                && !heard.contains(&subject)
+                && (*server == observer || heard.contains(&observer))
+        })
+    }
+
     fn on_start(&mut self, number: usize) {
+        if number < SERVERS {
+            self.servers.insert(number, (Instant::now(), BTreeSet::new()));
+        }
         self.followed[number].clear();
         self.listed_at.retain(|(observer, _), _| *observer != number);
         self.paths.on_start(number);
