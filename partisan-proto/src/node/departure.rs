@@ -94,11 +94,15 @@ impl Parts<'_> {
             !self.servers(cx, with_leases).is_empty()
         };
         // A handover is needed only if there are servers to hand over and peers to take them.
-        // Its last phase also sends the casts and messages that wait for a session.
+        // Its last phase also sends the casts and messages that wait for a session, unless a shutdown
+        // has already waited for those messages.
         if self.is_leaving()
             || has_peers && has_servers()
             || self.optional.has_waiting_casts(cx.routes)
-            || self.optional.get().is_some_and(|parts| parts.waiting.has_process_messages())
+            || self
+                .optional
+                .get()
+                .is_some_and(|it| it.waiting.has_process_messages() && !it.departure.is_final)
         {
             self.wait_for_leave(cx, ticket, command);
         } else {

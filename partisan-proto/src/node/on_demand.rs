@@ -55,6 +55,8 @@ pub(super) struct Waiting {
     /// So one receiver without a session blocks all later messages.
     causal: VecDeque<(Instant, Ticket, SendReliable)>,
     causal_bytes: usize,
+    /// The destinations of dropped messages whose monitors and links fire when their queue is flushed.
+    unreported: OrderedMap<NodeId, Losses>,
     /// See [`Node::take_lost_casts`].
     lost_casts: u64,
 }
@@ -467,7 +469,9 @@ impl Parts<'_> {
     fn release(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let mut dropped = 0;
         let mut lost_casts = 0;
-        let mut losses = Losses::default();
+        let unreported = self.optional.get_or_create(cx).waiting.unreported.remove(&node);
+        let has_unreported = unreported.is_some();
+        let mut losses = unreported.unwrap_or_default();
         let links = self.optional.get_or_create(cx).waiting.links(node);
         for entry in self.optional.get_or_create(cx).waiting.take(node) {
             match entry {
@@ -496,7 +500,7 @@ impl Parts<'_> {
         let parts = self.optional.get_or_create(cx);
         parts.processes.set_has_queue(node, parts.waiting.queues.contains_key(&node));
         // The session may have opened without a lane, so that the signals have taken a detour.
-        if lost_casts + dropped > 0 {
+        if lost_casts + dropped > 0 || has_unreported {
             parts.processes.fail_monitors(cx, node, &losses);
             parts.processes.fail_links(cx, &mut self.transport, links, &losses);
         }

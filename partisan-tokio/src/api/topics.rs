@@ -202,7 +202,7 @@ impl<T> Topic<T> {
     ///
     /// This waits under backpressure from the connections, and from subscribers that chose
     /// [`WhenFull::Wait`]. A node without such a subscriber is skipped after 0.7 s without
-    /// progress. If you drop the future, some nodes may already have the message, and the
+    /// progress, or up to a second later if only relays can reach it. If you drop the future, some nodes may already have the message, and the
     /// subscribers that miss it are notified.
     ///
     /// A node that has just started to use topics, or has been isolated, first fetches the

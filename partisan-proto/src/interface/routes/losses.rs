@@ -51,6 +51,10 @@ impl Routes {
             .is_some_and(|it| it.all.contains((ReceiverId::of(destination), quota)))
     }
 
+    pub(crate) fn loss_count(&self, node: NodeId) -> usize {
+        self.losses.get(node).map_or(0, |it| it.len)
+    }
+
     /// Returns `false` if the node has too many records.
     pub(crate) fn add_loss(
         &mut self,

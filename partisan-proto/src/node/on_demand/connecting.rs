@@ -25,6 +25,9 @@ use crate::wire::Destination;
 
 /// The bytes in the queue of a node at which a further signal ends the wait.
 const MAX_BYTES_WITH_SIGNALS: usize = 4 << 20;
+/// How many lost destinations of one node fire their monitors and links at once. Each takes a pass over all of
+/// those, so further ones fire together when the wait ends.
+const MAX_PROMPT_LOSSES: usize = 1_024;
 
 impl Node {
     /// Takes the number of casts that were dropped after they had waited for a member to connect.
@@ -39,7 +42,8 @@ impl Node {
     ///
     /// If such a message is dropped, the monitors and waiting links of its destination fire, and
     /// calls to that destination fail for the rest of the wait. A [`Sender::Process`] that finds
-    /// the queue full gets the error instead, and only its own monitors and link fire.
+    /// the queue full gets the error instead, and only its own monitors and link fire. A
+    /// [`Sender::WaitingProcess`] gets `QueueFull`, and nothing fires yet.
     pub fn send_from(
         &mut self,
         now: Instant,
@@ -149,6 +153,10 @@ impl Parts<'_> {
             || !cx.routes.add_loss(to, destination, sender.quota(send))
         {
             return self.transport.connections.end_waits(cx, to);
+        }
+
+        if cx.routes.loss_count(to) > MAX_PROMPT_LOSSES && parts.waiting.queues.contains_key(&to) {
+            return parts.waiting.unreported.entry(to).or_default().add_destination(destination);
         }
 
         let mut losses = Losses::default();

@@ -20,8 +20,9 @@ pub enum Sender {
     /// A server of the library, which has its own retries. Only the casts that it forwards are queued.
     Library,
     /// Like `Process`, for a sender that can wait. If the queue is full, it gets
-    /// [`QueueFull`](crate::CommandError::QueueFull), and nothing fires. It then sends again once the
-    /// member is no longer connecting, or calls [`Node::on_send_abandoned`](crate::Node::on_send_abandoned).
+    /// [`QueueFull`](crate::CommandError::QueueFull), and nothing fires. It then sends again after each
+    /// step of the node, until it gets another result than `QueueFull` or `LaneDown`. If that is an error, or
+    /// if it gives up, it calls [`Node::on_send_abandoned`](crate::Node::on_send_abandoned).
     WaitingProcess(Serial),
 }
 

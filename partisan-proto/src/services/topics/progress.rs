@@ -73,6 +73,9 @@ struct Flow {
     is_proven: bool,
     /// Whether further copies wait for that.
     is_held: bool,
+    /// Whether the server's slow timer has fired since then. Only from there does silence count against the node,
+    /// which may be alive and have a short stall.
+    is_timed: bool,
 }
 
 /// What a copy waits for.
@@ -144,6 +147,23 @@ impl Progress {
         }
     }
 
+    /// Begins the timeout of a held flow.
+    pub(super) fn on_tick(&mut self, now: Instant) {
+        if self.awaits_tick()
+            && let Some(flow) = &mut self.flow
+        {
+            flow.is_timed = true;
+            self.is_probing = true;
+            self.probed_at = Some(now);
+        }
+    }
+
+    /// Whether a flow is held, and has no timeout yet. After the end of a session, the first copy begins it.
+    fn awaits_tick(&self) -> bool {
+        self.disconnected_at.is_none()
+            && self.flow.as_ref().is_some_and(|flow| flow.is_held && !flow.is_timed)
+    }
+
     pub(super) const fn is_probing(&self) -> bool {
         self.is_probing
     }
@@ -167,9 +187,11 @@ impl Progress {
             .is_some_and(|at| self.is_probing || now.since(at) < BACKPRESSURE_TIMEOUT)
     }
 
-    /// How long the current probe has been unanswered, or zero if there is none.
+    /// How long the current probe has been unanswered, or zero if there is none or its timeout has not begun.
     fn silence(&self, now: Instant) -> Duration {
-        self.probed_at.filter(|_| self.is_probing).map_or(Duration::ZERO, |at| now.since(at))
+        self.probed_at
+            .filter(|_| self.is_probing && !self.awaits_tick())
+            .map_or(Duration::ZERO, |at| now.since(at))
     }
 
     /// Whether a copy that has waited for a dial since `since` should be relayed instead. Once one
@@ -209,9 +231,9 @@ impl Progress {
             RELAYS_PER_PROBE
         };
         flow.is_held |= flow.relayed >= limit;
-        // A server that is suspended sends no probe, so no timeout would end the wait.
-        let will_end = self.is_probing || age < BACKPRESSURE_TIMEOUT;
-        if flow.is_held && will_end { CopyWay::Later } else { CopyWay::Relayed }
+        // The timers of a suspended server do not fire, so nothing would end the wait.
+        let is_stuck = self.awaits_tick() && age >= BACKPRESSURE_TIMEOUT;
+        if self.is_held() && !is_stuck { CopyWay::Later } else { CopyWay::Relayed }
     }
 
     /// Like [`Progress::relay`], but only by how long the node has not answered.
@@ -278,7 +300,14 @@ impl Progress {
 
 impl Flow {
     const fn new(now: Instant) -> Self {
-        Self { began_at: now, last_at: now, relayed: 0, is_proven: false, is_held: false }
+        Self {
+            began_at: now,
+            last_at: now,
+            relayed: 0,
+            is_proven: false,
+            is_held: false,
+            is_timed: false,
+        }
     }
 }
 
@@ -328,6 +357,22 @@ mod tests {
         assert_eq!(count_relayed(&mut progress, Instant::ZERO + POLL_INTERVAL, millisecond), 100);
 
         assert_eq!(count_relayed(&mut progress, Instant::from_secs(5), POLL_INTERVAL), 8);
+    }
+
+    #[test]
+    fn a_held_flow_is_skipped_only_a_whole_timeout_after_the_next_tick() {
+        let mut progress = Progress::default();
+        count_relayed(&mut progress, Instant::ZERO, Duration::ZERO);
+        progress.probe_if_due(Instant::ZERO);
+
+        let first_skipped = (1..30).find(|polls| {
+            let now = Instant::ZERO + POLL_INTERVAL * *polls;
+            if polls % 9 == 0 {
+                progress.on_tick(now);
+            }
+            progress.relay(now, Rtt::default(), Some(WhenFull::Miss)) != CopyWay::Later
+        });
+        assert_eq!(first_skipped, Some(9 + 7));
     }
 
     #[test]

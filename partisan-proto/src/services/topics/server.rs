@@ -327,6 +327,7 @@ impl TopicServer {
     /// corrupt or lagging links, and prunes tombstones.
     fn on_tick(&mut self, cx: &mut ActorContext<'_>) {
         self.discovery.directory.enlist(cx, Service::Topics);
+        self.peers.values_mut().for_each(|peer| peer.progress.on_tick(cx.now()));
         if !self.audiences.is_sweeping() {
             self.audiences.begin_sweep();
             self.sweep(cx);

@@ -49,7 +49,7 @@ fn only_a_few_publications_for_a_dead_subscriber_flood_the_overlay() {
         // A flood crosses each link in both directions at most.
         let flood = 3 * NODES * PUBLICATION_BYTES;
         assert!(bytes.load(Relaxed) < 5 * flood, "{bytes:?}");
-        assert!(began.elapsed() < 2 * SECOND, "{:?}", began.elapsed());
+        assert!(began.elapsed() < 3 * SECOND, "{:?}", began.elapsed());
         Ok(())
     });
 }

@@ -383,6 +383,7 @@ fn casts_to_thousands_of_others_break_no_link_and_fail_no_call() {
         let mut bystander = node.attach(SpawnOptions::default().trap_exit()).await?;
         learn_of_member(&cluster).await?;
 
+        let mut last = node.monitor((store.node, name("session-1499"))).await?;
         bystander.link(store).await;
         let text = "x".repeat(4 << 10);
         for session in 0..1_500 {
@@ -390,6 +391,7 @@ fn casts_to_thousands_of_others_break_no_link_and_fail_no_call() {
         }
         assert!(node.counters().casts_lost > 1_400);
         node.server(ServerRef::<Numbers>::new(store)).call(&()).await?;
+        assert_eq!(last.down().await.reason, ExitReason::NoConnection);
         assert!(tokio::time::timeout(TIMEOUT, bystander.receive()).await.is_err());
         Ok(())
     });

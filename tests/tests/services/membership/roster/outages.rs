@@ -315,8 +315,8 @@ fn a_second_restart_of_a_server_fails_no_client_that_is_still_in_backoff() {
 #[ignore = "long tier"]
 fn two_departures_from_a_long_chain_fail_no_other_node() {
     const LEN: usize = 36;
-    Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
-        let latency = ms([150, 300][simulation.seed() as usize]);
+    Sweep::new(0..3).once().run(async |simulation: Simulation| -> Outcome {
+        let latency = ms([150, 240, 350][simulation.seed() as usize]);
         _ = simulation.network().clone().latency(latency, latency + ms(4));
         let config =
             Config { manager: ManagerConfig::Static(StaticConfig::default()), ..with_roster() };
