@@ -125,6 +125,7 @@ impl Waiting {
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
         self.queues.iter().for_each(|(node, (_, bytes))| (node, bytes).hash(hasher));
         self.cast_bytes.iter().for_each(|load| load.hash(hasher));
+        self.unreported.keys().for_each(|node| node.hash(hasher));
         self.causal.iter().for_each(|(_, ticket, _)| ticket.hash(hasher));
     }
 

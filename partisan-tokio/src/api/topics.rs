@@ -202,8 +202,8 @@ impl<T> Topic<T> {
     ///
     /// This waits under backpressure from the connections, and from subscribers that chose
     /// [`WhenFull::Wait`]. A node without such a subscriber is skipped after 0.7 s without
-    /// progress, or up to a second later if only relays can reach it. If you drop the future, some nodes may already have the message, and the
-    /// subscribers that miss it are notified.
+    /// progress, or up to a second later if only relays can reach it. If you drop the future, some
+    /// nodes may already have the message, and the subscribers that miss it are notified.
     ///
     /// A node that has just started to use topics, or has been isolated, first fetches the
     /// subscriptions of the connected nodes. It waits at most 3 s for that, and 0.7 s for a node

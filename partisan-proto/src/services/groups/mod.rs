@@ -70,8 +70,7 @@
 //! heartbeats. When a partition heals, each side learns the processes of the other.
 //!
 //! A roll call takes four seconds, and sends four bytes for each node on each link, or eight in a
-//! static or custom overlay. Restarts count as
-//! departures, so it recurs during a fast rolling restart.
+//! static or custom overlay. Restarts count as departures, so it recurs during a fast rolling restart.
 //!
 //! A node that returns from a partition can revive a dead one for some seconds, or keep it listed, if it
 //! alone has that node's last heartbeat, or if its first peer has just started.

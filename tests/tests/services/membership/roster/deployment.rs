@@ -234,14 +234,15 @@ impl State {
         listed_at.is_some_and(|at| at.elapsed().max(self.paths.down_for(subject)) > MAX_DELAY)
     }
 
-    /// Whether the observer relies on a new server, which the subject has not dialed yet.
+    /// Whether the observer reaches only new servers, none of which the subject has dialed yet.
     fn may_be_in_backoff(&self, (observer, subject): (usize, usize)) -> bool {
-        self.servers.iter().any(|(server, (started_at, heard))| {
-            started_at.elapsed() < MAX_HOLD_BACK
-                && *server != subject
-                && !heard.contains(&subject)
-                && (*server == observer || heard.contains(&observer))
-        })
+        let is_reached =
+            |server| server == observer || !self.paths.connected_for(observer, server).is_zero();
+        let mut reached = self.servers.iter().filter(|(server, _)| is_reached(**server)).peekable();
+        reached.peek().is_some()
+            && reached.all(|(_, (started_at, heard))| {
+                started_at.elapsed() < MAX_HOLD_BACK && !heard.contains(&subject)
+            })
     }
 
     fn on_start(&mut self, number: usize) {

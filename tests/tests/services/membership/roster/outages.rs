@@ -324,7 +324,7 @@ fn two_departures_from_a_long_chain_fail_no_other_node() {
         for number in 1..LEN {
             cluster.node(number).join(cluster.contact(number - 1)).await?;
         }
-        pass(3 * MINUTE).await;
+        pass(MINUTE).await;
 
         let (staying, leaving) = cluster.nodes().split_at(LEN - 2);
         for node in leaving.iter().rev() {
