@@ -218,7 +218,7 @@ impl Progress {
     pub(super) fn relay(&mut self, now: Instant, rtt: Rtt, when_full: Option<WhenFull>) -> CopyWay {
         let way = self.way_by_silence(now, rtt, when_full);
         self.flow.take_if(|flow| now.since(flow.last_at) >= rtt.scale(RELAY_IDLE_TIMEOUT));
-        let flow = self.flow.get_or_insert(Flow::new(now));
+        let flow = self.flow.get_or_insert_with(|| Flow::new(now));
         flow.last_at = now;
         if way != CopyWay::Relayed || flow.is_proven {
             return way;
