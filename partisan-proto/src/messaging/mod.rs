@@ -31,8 +31,8 @@
 //!   destinations, and so do dropped casts to more than 65,536. A shutdown does not wait for the
 //!   member. Lost casts and messages are logged, and counted in `casts_lost`. An `rpc_cast` counts
 //!   toward `calls.max_waiting_bytes` instead, like a call.
-//! - **Beyond 1,024 destinations with a dropped cast,** their monitors and links fire only when the
-//!   wait ends.
+//! - **After casts to 1,024 destinations were dropped,** further drops fire monitors and links only when
+//!   the wait ends.
 //! - **`Process::send` has 256 KiB of its own,** beyond which it waits for the member, like a call.
 //!   If it then fails or is canceled, only its own process's monitors and link fire. A shutdown waits
 //!   up to a second for these messages.

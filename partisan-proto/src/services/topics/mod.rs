@@ -153,7 +153,7 @@
 //! | It makes no progress for 0.7 s. | Publishers skip it until it makes progress. | Publishers wait until its session ends. |
 //! | It is disconnected, or cannot be dialed. | Publishers wait up to 300 ms for a relayed reply, then skip it. If the overlay has dropped the session, they relay after that wait, and skip it after 0.7 s of silence. | Publishers wait up to 5 s. |
 //! | It is reached by relay, and is silent for 0.7 s. | Publishers skip it until it replies. | Publishers wait up to 5 s. |
-//! | It is reached by relay, and copies begin to flow after a pause. | Publishers relay four to eight, and then wait for its reply. They skip it after 0.7 to 1.7 s. | Publishers wait up to 6 s. |
+//! | It is reached by relay, and copies begin to flow after a pause. | Publishers relay four to eight copies, and then wait for its reply. They skip it after 0.7 to 1.7 s. | Publishers wait up to 6 s. |
 //!
 //! Actors and endpoints publish through their node's topic server, which judges progress only by
 //! acknowledgments. It may therefore skip a healthy node whose lane is congested with other

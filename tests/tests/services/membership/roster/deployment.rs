@@ -236,8 +236,7 @@ impl State {
 
     /// Whether the observer reaches only new servers, none of which the subject has dialed yet.
     fn may_be_in_backoff(&self, (observer, subject): (usize, usize)) -> bool {
-        let is_reached =
-            |server| server == observer || !self.paths.connected_for(observer, server).is_zero();
+        let is_reached = |server| server == observer || self.paths.is_connected(observer, server);
         let mut reached = self.servers.iter().filter(|(server, _)| is_reached(**server)).peekable();
         reached.peek().is_some()
             && reached.all(|(_, (started_at, heard))| {

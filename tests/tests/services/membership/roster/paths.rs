@@ -48,6 +48,10 @@ impl Paths {
         self.pairs.retain(|(observer, subject), _| *observer != machine && *subject != machine);
     }
 
+    pub(super) fn is_connected(&self, observer: usize, subject: usize) -> bool {
+        matches!(self.pairs.get(&(observer, subject)), Some((true, _)))
+    }
+
     pub(super) fn down_for(&self, machine: usize) -> Duration {
         self.healthy_at.get(&machine).map_or(Duration::MAX, Instant::elapsed)
     }
