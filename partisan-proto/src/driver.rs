@@ -57,6 +57,7 @@
 //! | run actors, buffer their output while a receiver applies backpressure, and never drop a signal | messages are lost, and monitors never fire | [`process_host`] |
 //! | reply to each request, including those for built-in functions | peers time out in `spawn_on` and `whereis_on` | [`Action::Serve`](crate::Action::Serve), [`built_in`] |
 //! | hand off the shards and shut the processes down gracefully before `Command::Stop` | servers do not run `terminate`, and leases are not released | [`Command::HandOver`](crate::Command::HandOver), then [`host::Stop`] |
+//! | tell peers which calls it leaves unanswered, just before `Command::Stop` | calls that never began fail with `NoConnection` | [`Node::stop_serving`](crate::Node::stop_serving) |
 //! | **Cluster** | | |
 //! | respond to the queries for its broadcast stores and cost oracles, if it has any | each query times out | [`Action::Ask`](crate::Action::Ask) |
 //! | follow the discovery policy, if it discovers nodes | nodes that start together form several clusters | [`discovery`] |
@@ -70,12 +71,14 @@
 //! |---|---|
 //! | `handle_with` | Handles an event, and tells the node which mailboxes exist. |
 //! | `send_from`, `on_send_abandoned` | Name the sender of a message, and report that it has given up. |
-//! | `on_processes_stopping` | Announces a shutdown. |
+//! | `on_mailbox_opened`, `on_function_registered`, `finish_startup` | Release the mail that a starting node holds. |
+//! | `on_processes_stopping`, `stop_serving` | Announce a shutdown, and its end. |
 //! | `receive_broadcasts`, `send_burst` | Process broadcasts in batches. |
 //! | `set_subscriber_state`, `set_subscriber_backlog` | Report full subscribers. |
 //! | `join_seed`, `cancel_join`, `announce_discovery`, `set_dialed_address` | Help to form a cluster. |
 //! | `encrypt`, `change_secrets`, `set_process_grace`, `enable_broadcast_batches`, `let_broadcasts_wait` | Configure the node. |
 //! | `hold_place` (hidden) | Keeps a call that waits for a session in order with other traffic. |
+//! | `hold_call`, `take_held_call` (hidden) | Keep a call for a driver's own table in order with other held mail. |
 //! | `take_spared_parents` (hidden) | Names the processes whose requests from peers a driver's own call table refuses. |
 //! | `take_lost_casts` (hidden) | Returns and resets the count of casts that were lost during a wait. |
 //!

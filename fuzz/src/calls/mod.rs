@@ -19,7 +19,12 @@ use self::model::Model;
 
 const ME: NodeId = NodeId::from_u64(0);
 const INCARNATION: Incarnation = Incarnation(1);
-const LIMITS: CallConfig = CallConfig { max_asked: 4, max_served: 3, max_waiting_bytes: 1 << 30 };
+const LIMITS: CallConfig = CallConfig {
+    max_asked: 4,
+    max_served: 3,
+    max_waiting_bytes: 1 << 30,
+    refuse_queued_at_shutdown: false,
+};
 /// The process whose mailbox is full. Processes 0 to 2 accept requests, and 4 does not exist.
 const BUSY: Serial = Serial(3);
 /// The longest frame that a peer accepts.

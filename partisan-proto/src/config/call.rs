@@ -29,11 +29,25 @@ pub struct CallConfig {
     ///
     /// The chunks of streams are retried at the limit, and do not count against other requests.
     pub max_waiting_bytes: usize,
+    /// Whether the calls that a shutdown leaves in a mailbox fail with
+    /// [`Failure::Overloaded`](crate::types::Failure::Overloaded), which tells their callers that
+    /// they are safe to retry. Otherwise they fail with the exit reason of their server, as in OTP.
+    /// Default `false`.
+    ///
+    /// It applies to each server that exits after the node has begun to stop its processes. A
+    /// request that the server has stored or postponed may have had effects, so it still fails with
+    /// the exit reason. So do system requests and streams.
+    pub refuse_queued_at_shutdown: bool,
 }
 
 impl Default for CallConfig {
     fn default() -> Self {
-        Self { max_asked: 1 << 16, max_served: 1 << 16, max_waiting_bytes: 256 << 20 }
+        Self {
+            max_asked: 1 << 16,
+            max_served: 1 << 16,
+            max_waiting_bytes: 256 << 20,
+            refuse_queued_at_shutdown: false,
+        }
     }
 }
 

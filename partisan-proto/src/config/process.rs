@@ -41,6 +41,21 @@ pub struct ProcessConfig {
     /// node that uses topics about 250 bytes, and one node can subscribe to 100,000. Upgrade all nodes to
     /// 0.1.9 first, and raise it on all, because a node refuses new topics above its own limit. Default 100,000.
     pub max_topics: usize,
+    /// Whether a starting node holds what peers send to a name that is not registered yet. Default
+    /// `false`.
+    ///
+    /// The messages, calls, monitors and exit signals for a process, a mailbox or a function then wait
+    /// in FIFO order until its name is registered. The hold ends for all names when the application
+    /// calls [`finish_startup`](crate::Node::finish_startup) on its driver, as `Service::run` does, or
+    /// when the node begins to shut down. What is left then gets the answer for an unknown name.
+    ///
+    /// - A call keeps its deadline, and is dropped if its caller stops waiting.
+    /// - The library's names, aliases, acknowledged and monotonic messages, and whatever the node
+    ///   sends to itself are never held.
+    /// - The node holds up to 64 MiB for up to 4,096 names, and counts at least 1 KiB for each item.
+    ///   Beyond that, the name with the most mail loses its newest items. Its monitors then fire and its
+    ///   calls fail, with `NoProcess`, until it is registered. It still gets its older messages.
+    pub hold_until_started: bool,
 }
 
 impl Default for ProcessConfig {
@@ -52,6 +67,7 @@ impl Default for ProcessConfig {
             max_links: 1 << 19,
             max_timers: 1 << 20,
             max_topics: Self::DEFAULT_MAX_TOPICS,
+            hold_until_started: false,
         }
     }
 }

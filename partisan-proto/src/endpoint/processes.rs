@@ -124,6 +124,15 @@ impl Endpoint {
         self.host.unregister_spawnable(name)
     }
 
+    /// Says that the application has registered all its names. With
+    /// [`hold_until_started`](crate::config::ProcessConfig::hold_until_started), the node stops holding
+    /// what peers send to other names. Otherwise this does nothing.
+    pub fn finish_startup(&mut self, now: Instant) {
+        self.set_time(now);
+        self.host.finish_startup();
+        self.run_to_completion();
+    }
+
     /// Sets the tags that the node returns when it is queried for them, and has in each roster.
     pub fn set_tags(&mut self, tags: Tags) {
         self.host.set_tags(tags);

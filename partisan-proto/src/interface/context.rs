@@ -70,6 +70,13 @@ pub trait Receivers: Debug + Sync {
     fn has_calls_with(&self, _peer: NodeId) -> bool {
         false
     }
+
+    /// Whether the process that got this request in an [`Action::Serve`] has certainly not begun it. The
+    /// node asks when that process exits, for
+    /// [`refuse_queued_at_shutdown`](crate::config::CallConfig::refuse_queued_at_shutdown).
+    fn is_queued(&self, _request: &crate::types::ReplyTo) -> bool {
+        false
+    }
 }
 
 impl Context<'_> {

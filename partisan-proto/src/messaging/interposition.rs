@@ -101,6 +101,7 @@ impl<'a> Kind<'a> {
             Frame::Request { header, payload } => {
                 (Self::Request(&header.to), header.split_trace(payload).0)
             }
+            Frame::Reply { .. } if frame.is_go_away() => return None,
             Frame::Reply { payload, .. } => (Self::Reply, payload),
             Frame::Broadcast(message) => (Self::Broadcast, &message.payload),
             Frame::Control(ControlMessage::Acknowledge(_)) => (Self::Acknowledgement, &[]),

@@ -1,6 +1,7 @@
 //! Connects the call logic ([`Calls`]) to the node: frames, requests and results become actions,
 //! and the earliest deadline becomes a timer.
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::DerefMut;
 
@@ -11,7 +12,9 @@ use super::optional::OptionalComponents;
 use super::parts::Parts;
 use crate::config::Config;
 use crate::connections::Connections;
-use crate::interface::{Action, Change, Context, Lane, Request, Send, Share, Signal, Timer};
+use crate::interface::{
+    Action, Change, Context, Lane, Outbox, Request, Send, Share, Signal, Timer,
+};
 use crate::processes::Processes;
 use crate::processes::call::{CallDriver, CallRoute, CallTable, Calls};
 use crate::types::{
@@ -34,6 +37,8 @@ pub(super) struct NodeCalls {
     pub(super) ordered: usize,
     /// The trace context of the call that the current event makes.
     pub(super) trace: Option<TraceParent>,
+    /// The requests that were held for a driver's own table, until the driver takes them.
+    pub(super) released: VecDeque<(CallRoute, Frame)>,
 }
 
 /// The node's [`CallDriver`] for the duration of one step.
@@ -47,11 +52,25 @@ pub(super) struct Step<'a, 'b> {
 impl NodeCalls {
     pub(super) fn new(birth: Incarnation, config: &Config) -> Self {
         let table = CallTable::of_node(config.calls.clone());
-        Self { table, birth, timer: None, ordered: 0, trace: None }
+        Self { table, birth, timer: None, ordered: 0, trace: None, released: VecDeque::new() }
     }
 }
 
 impl Node {
+    /// Tells each peer which of its requests this node has accepted and not answered, so that its other
+    /// calls fail with [`CallError::NotSent`] when the session closes. The node refuses all later requests.
+    ///
+    /// Call it just before the final [`Command::Leave`](crate::Command::Leave) or
+    /// [`Command::Stop`](crate::Command::Stop), and only if every request of a peer passes through this
+    /// node. A [`ProcessHost`](crate::process_host::ProcessHost) does so by itself.
+    #[doc(alias = "GOAWAY")]
+    pub fn stop_serving(&mut self, now: Instant, out: &mut Outbox) {
+        self.run_at(now, out, |parts, cx| {
+            let frames = parts.optional.get_or_create(cx).calls.table.go_away(cx.routes);
+            frames.into_iter().for_each(|(lane, frame)| cx.send_on(lane, frame));
+        });
+    }
+
     /// Whether more signals for this peer can be queued behind the calls that are waiting.
     pub(crate) fn has_room_for_signals(&self, peer: NodeId) -> bool {
         let Some(parts) = self.optional.get() else { return true };
@@ -194,6 +213,10 @@ impl CallDriver for Step<'_, '_> {
 
     fn table(&mut self) -> impl DerefMut<Target = CallTable<()>> {
         &mut self.calls.table
+    }
+
+    fn is_queued(&self, request: &ReplyTo) -> bool {
+        self.cx.receivers.as_ref().is_some_and(|receivers| receivers.is_queued(request))
     }
 
     fn find(&mut self, address: &ServerAt) -> Option<Serial> {

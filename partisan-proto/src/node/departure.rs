@@ -80,6 +80,7 @@ impl Departure {
 impl Parts<'_> {
     /// Handles [`Command::HandOver`].
     pub(super) fn hand_over(&mut self, cx: &mut Context<'_>, ticket: Ticket) {
+        self.finish_startup(cx);
         self.optional.get_or_create(cx).departure.is_final = true;
         self.broadcast.begin_shutdown(cx);
         self.begin_departure(cx);

@@ -54,9 +54,7 @@ impl Node {
     ///
     /// [`Notification::PeerDiscovery`]: crate::Notification::PeerDiscovery
     pub fn announce_discovery(&mut self, now: Instant, out: &mut Outbox) {
-        self.now = self.now.max(now);
-        self.run(out, None, |parts, cx| parts.transport.connections.announce_discovery(cx));
-        out.wake_at = self.timers.next();
+        self.run_at(now, out, |parts, cx| parts.transport.connections.announce_discovery(cx));
     }
 
     /// Stops trying to join contacts with this address, and returns whether there were any. Commands

@@ -16,6 +16,7 @@ mod optional;
 mod parts;
 pub mod process_host;
 pub mod readiness;
+mod startup;
 mod transport;
 
 use alloc::boxed::Box;
@@ -193,6 +194,18 @@ impl Node {
         config.validate()?;
         self.config = Arc::new(config);
         Ok(())
+    }
+
+    /// Runs a step that is not caused by an event.
+    fn run_at(
+        &mut self,
+        now: Instant,
+        out: &mut Outbox,
+        step: impl FnOnce(&mut Parts<'_>, &mut Context<'_>),
+    ) {
+        self.now = self.now.max(now);
+        self.run(out, None, step);
+        out.wake_at = self.timers.next();
     }
 
     /// Runs one step, and then handles all changes that follow from it.
@@ -430,6 +443,7 @@ impl Node {
         let can_spare = stop.can_spare_parents(|process| self.shutdown_signal(process).is_some());
         if let Some(optional) = self.optional.get_mut() {
             optional.processes.parents.on_stopping(can_spare);
+            optional.calls.table.on_stopping();
         }
     }
 

@@ -35,6 +35,9 @@ impl Parts<'_> {
     /// Finishes a step: propagates its changes, and keeps its frames from overtaking queued calls.
     pub(super) fn finish(&mut self, cx: &mut Context<'_>) {
         self.propagate_changes(cx);
+        if cx.config.processes.hold_until_started {
+            self.handle_released(cx);
+        }
         if let Some(optional) = self.optional.get_mut() {
             optional.keep_order(cx, self.transport.connections);
         }
@@ -170,6 +173,11 @@ impl Parts<'_> {
     fn on_frame(&mut self, cx: &mut Context<'_>, source: Source, frame: Frame) {
         let Source { peer, connection, channel } = source;
         let route = CallRoute { peer: peer.node, connection };
+        let frame = match cx.config.processes.hold_until_started {
+            true => self.hold_call(cx, None, route, frame),
+            false => Some(frame),
+        };
+        let Some(frame) = frame else { return };
         let Self { transport, broadcast, optional } = self;
 
         match frame {
@@ -177,12 +185,14 @@ impl Parts<'_> {
             Frame::App { destination, payload } => {
                 let from = peer.node;
                 let relayed = false;
-                cx.act(Action::Deliver(Delivery { from, channel, relayed, destination, payload }));
+                self.deliver_or_hold(cx, Delivery { from, channel, relayed, destination, payload });
             }
             Frame::Broadcast(message) => broadcast.receive_messages(cx, peer, &[message]),
             Frame::Relayed { header, payload } => {
                 let sender = (peer.node, channel);
+                let first_action = cx.actions.len();
                 optional.relay(cx).on_frame(cx, transport, sender, *header, payload);
+                self.hold_relayed(cx, first_action);
             }
             Frame::Request { header, payload } => {
                 self.calls(cx, |calls| calls.on_request(route, *header, payload));
@@ -387,6 +397,7 @@ impl Parts<'_> {
             Command::Remove(node) if node == cx.me.instance.node => self.leave(cx, ticket, command),
             Command::Remove(_) => self.run_closing_command(cx, ticket, command),
             Command::Stop => {
+                self.finish_startup(cx);
                 self.finish_departure(cx);
                 self.run_closing_command(cx, ticket, command);
             }

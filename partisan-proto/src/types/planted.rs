@@ -45,6 +45,8 @@ pub enum Bug {
     HashOrder,
     /// A mailbox that has drained does not tell its paused senders to resume.
     NeverResumes,
+    /// A call whose lane closes is reported as not sent, although the peer has sent no go-away.
+    TrustsClosedLane,
 }
 
 #[cfg(not(feature = "unstable-planted-bugs"))]

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::ProcessAt;
 use super::header::Header;
-use crate::types::{Duration, Failure, Incarnation, ProcessName, RequestId, TraceParent};
+use super::{Frame, ProcessAt};
+use crate::types::{Duration, Failure, Incarnation, ProcessName, RequestId, Serial, TraceParent};
 
 /// The [`Hello::features`](super::Hello::features) bit for deadline propagation in requests. See
 /// [`RequestHeader::with_timeout`].
@@ -14,6 +14,10 @@ pub const FEATURE_TIMEOUTS: u64 = 1 << 9;
 /// The [`Hello::features`](super::Hello::features) bit for trace context propagation in requests.
 /// See [`RequestHeader::mark_trace`].
 pub const FEATURE_TRACES: u64 = 1 << 11;
+
+/// The [`Hello::features`](super::Hello::features) bit of nodes that understand
+/// [`ReplyHeader::GO_AWAY`].
+pub(crate) const FEATURE_GO_AWAY: u64 = 1 << 23;
 
 /// The marker in the top 16 bits of a request number that says that the request has a timeout.
 const TIMED: u64 = 0x71AE;
@@ -111,6 +115,19 @@ impl RequestHeader {
         Some(time.checked_sub(1).map(Duration::from_millis))
     }
 
+    /// Subtracts the time for which a request has waited from its timeout, if it has one. Returns
+    /// `false` if no time is left.
+    pub(crate) fn shorten_timeout(&mut self, waited: Duration) -> bool {
+        let is_traced = self.request.number >> NUMBER_BITS == TRACED;
+        let Some(timeout) = self.take_timeout() else { return true };
+        let left = timeout.map(|timeout| timeout.saturating_sub(waited));
+        *self = self.clone().with_timeout(left);
+        if is_traced {
+            self.mark_trace();
+        }
+        left != Some(Duration::ZERO)
+    }
+
     /// Marks the payload as ending in a [`TraceParent`], for a peer with [`FEATURE_TRACES`].
     /// Returns `false` and changes nothing unless [`RequestHeader::with_timeout`] has marked the
     /// header.
@@ -150,6 +167,26 @@ impl RequestHeader {
     }
 }
 
+impl ReplyHeader {
+    /// The header of the frame with which a node that shuts down lists its unanswered requests. No call
+    /// has this address.
+    pub(crate) const GO_AWAY: Self = Self {
+        birth: Incarnation::NONE,
+        request: RequestId { owner: Serial(u64::MAX), number: 0 },
+        failure: None,
+    };
+}
+
+impl Frame {
+    /// Whether this is the last frame of calls on a lane of a node that shuts down. It has the form of a
+    /// reply, but belongs to no call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_go_away(&self) -> bool {
+        matches!(self, Self::Reply { header, .. } if **header == ReplyHeader::GO_AWAY)
+    }
+}
+
 impl Header for RequestHeader {}
 
 impl Header for ReplyHeader {}
@@ -157,7 +194,6 @@ impl Header for ReplyHeader {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Serial;
 
     fn header(owner: u64, number: u64) -> RequestHeader {
         let request = RequestId { owner: Serial(owner), number };
@@ -174,6 +210,25 @@ mod tests {
         {
             let mut timed = plain.clone().with_timeout(sent);
             assert_eq!((timed.take_timeout(), &timed), (Some(read), &plain));
+        }
+    }
+
+    #[test]
+    fn a_shortened_timeout_keeps_the_trace_mark() {
+        let traced = |seconds| {
+            let mut header = header(1, 1).with_timeout(Some(Duration::from_secs(seconds)));
+            header.mark_trace();
+            header
+        };
+        let mut held = traced(5);
+        assert!(held.shorten_timeout(Duration::from_secs(2)));
+        assert_eq!(held, traced(3));
+        assert!(!held.shorten_timeout(Duration::from_secs(3)));
+
+        for unlimited in [header(1, 1), header(1, 1).with_timeout(None)] {
+            let mut held = unlimited.clone();
+            assert!(held.shorten_timeout(Duration::MAX));
+            assert_eq!(held, unlimited);
         }
     }
 

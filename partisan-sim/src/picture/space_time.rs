@@ -129,6 +129,7 @@ pub(crate) fn name(frame: &Frame) -> String {
         Frame::Newest { .. } => "Newest".into(),
         Frame::Reliable { .. } => "Reliable".into(),
         Frame::Request { .. } => "Request".into(),
+        Frame::Reply { .. } if frame.is_go_away() => "GoAway".into(),
         Frame::Reply { .. } => "Reply".into(),
         Frame::Control(ControlMessage::Custom(message)) => {
             format!("Custom {}", String::from_utf8_lossy(&message.name))

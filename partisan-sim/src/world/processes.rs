@@ -72,6 +72,13 @@ impl World {
         self.with_host(node, |host| host.spawn(actor, options))
     }
 
+    /// Says that a live node's application has registered all its names: see
+    /// [`hold_until_started`](partisan_proto::config::ProcessConfig::hold_until_started). Until then, the
+    /// node also holds the calls to the functions of [`World::register_function`].
+    pub fn finish_startup(&mut self, node: usize) {
+        self.with_host(node, ProcessHost::finish_startup);
+    }
+
     /// Shuts a live node down gracefully: its processes have `grace` to exit, and then the node
     /// gets [`Command::Stop`].
     pub fn shut_down(&mut self, node: usize, grace: Duration) {

@@ -20,6 +20,6 @@ impl Node {
     /// # Errors
     /// [`NodeError`] `BadDestination`, `ReservedName`, `Registered` or `Stopped`.
     pub fn register(&self, name: &str) -> Result<Mailbox, NodeError> {
-        self.driver.mailboxes.register(name)
+        self.driver.add_mailbox(name)
     }
 }

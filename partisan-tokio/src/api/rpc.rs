@@ -96,7 +96,7 @@ impl Node {
         F: Fn(T) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<R, E>> + Send + 'static,
     {
-        self.driver.functions.add(name, typed(run))
+        self.driver.add_function(name, typed(run))
     }
 
     /// Calls a function on a node and waits for its result (`rpc:call/5`).
@@ -125,7 +125,7 @@ impl Node {
         F: Fn(Bytes) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<Bytes, Failure>> + Send + 'static,
     {
-        self.driver.functions.add(name, Arc::new(move |payload| Box::pin(run(payload))))
+        self.driver.add_function(name, Arc::new(move |payload| Box::pin(run(payload))))
     }
 
     /// Removes a registered function. Calls in progress go on. Returns whether there was such a

@@ -21,7 +21,8 @@ impl Node {
     /// `Service::start`.
     ///
     /// The node accepts peers at once, and they may call it as soon as it is up. So load your data
-    /// first, and start your servers right after the node.
+    /// first, and start your servers right after the node, or let it
+    /// [hold those calls](Node::finish_startup).
     ///
     /// # Errors
     /// [`StartError`]. Nothing of the node is left running then.
@@ -70,6 +71,43 @@ impl Node {
         let will_discover = false;
         let manager = |options: &NodeOptions| manager(options).map(Some);
         Ok(Self::start_as(settings, built_in, will_discover, manager).await?.0)
+    }
+
+    /// Says that the application has registered all its servers, mailboxes and functions.
+    /// `Service::run` calls this.
+    ///
+    /// With [`hold_until_started`](partisan_proto::config::ProcessConfig::hold_until_started), what
+    /// peers send to a name waits until that name is registered. This method ends that wait, so calls to
+    /// all other names fail with `NoProcess` or `NoFunction`. Without the setting it does nothing.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use partisan_proto::config::Config;
+    /// use partisan_tokio::testing::LocalCluster;
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut config = Config::default();
+    /// config.processes.hold_until_started = true;
+    /// let cluster = LocalCluster::builder(2).config(config).start().await?;
+    /// cluster.join_all(Duration::from_secs(30)).await?;
+    /// let (caller, starting) = (cluster.node(0), cluster.node(1));
+    ///
+    /// let early_call = caller.rpc::<_, u32>(starting.id(), "double", &21_u32, Duration::from_secs(30));
+    /// let startup = async {
+    ///     starting.group("routes").await?.processes().await?;
+    ///     starting.register_function("double", |number: u32| async move { Ok::<_, ()>(number * 2) })?;
+    ///     starting.finish_startup();
+    ///     Ok::<_, Box<dyn std::error::Error>>(())
+    /// };
+    /// let (doubled, started) = tokio::join!(early_call, startup);
+    /// started?;
+    /// assert_eq!(doubled?, 42);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn finish_startup(&self) {
+        self.driver.finish_startup();
     }
 
     /// `will_discover` says that the caller begins a discovery that the settings do not name.

@@ -58,6 +58,7 @@ pub(crate) mod sending;
 pub(crate) mod services;
 pub(crate) mod shared;
 pub(crate) mod start;
+mod startup;
 pub(crate) mod status;
 pub(crate) mod traffic;
 pub(crate) mod view;

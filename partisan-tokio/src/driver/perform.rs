@@ -9,7 +9,7 @@ use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Event, Notification};
 use tracing::Instrument;
 
-use crate::driver::calls::Ended;
+use crate::driver::calls::{Ended, HELD_CALL};
 use crate::driver::connections::{Admit, EnqueueError, Outgoing, PeerLane};
 use crate::driver::event_loop::{EventLoop, LoopEvent};
 use crate::driver::events::NodeEvent;
@@ -63,6 +63,7 @@ impl EventLoop {
                 self.buffer_broadcast(message);
                 self.deliver_broadcasts();
             }
+            Action::Reply { ticket: HELD_CALL, .. } => self.serve_held_call(),
             Action::Reply { ticket, result } => {
                 let sink = self.message_tickets.remove(ticket);
                 match sink.or_else(|| self.tickets.remove(&ticket).map(ReplySink::Command)) {

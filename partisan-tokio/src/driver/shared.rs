@@ -151,6 +151,8 @@ pub(crate) struct Driver {
     pub(crate) stopped: watch::Sender<bool>,
     /// The same as `stopped`, but cheap enough to read for every message.
     pub(crate) has_stopped: AtomicBool,
+    /// Whether the core may hold mail for names that are not registered yet.
+    pub(super) is_starting: AtomicBool,
     /// True from the first phase of a graceful shutdown on.
     pub(crate) is_stopping: AtomicBool,
     pub(crate) mailboxes: Arc<Mailboxes>,
@@ -247,6 +249,7 @@ impl Driver {
             wanted: RequestedSessions::default(),
             stopped: watch::Sender::new(false),
             has_stopped: AtomicBool::new(false),
+            is_starting: AtomicBool::new(core.is_starting()),
             is_stopping: AtomicBool::new(false),
             calls: CallTables::new(config.calls.clone(), core.instance()),
             spans: Spans::new(core.spec().name().to_string(), machine.root_span()),

@@ -212,7 +212,8 @@ impl Service {
         self.host.stop.clone().cancelled_owned()
     }
 
-    /// Allows the node to become ready, and returns once it has [shut down](Service#the-stop).
+    /// [Ends the startup](Node::finish_startup), allows the node to become ready, and returns once it has
+    /// [shut down](Service#the-stop).
     pub async fn run(self) {
         let stopping = self.stopping();
         let work = async {
@@ -234,6 +235,7 @@ impl Service {
         self.work.has_begun.cancel();
         // Dropping this guard lets the node become ready.
         self.starting = None;
+        self.node().finish_startup();
         self.spawn_status_reports();
         let outcome = tokio::select! {
             biased;

@@ -18,6 +18,7 @@ mod memory;
 mod on_demand;
 mod overload;
 mod processes;
+mod restarts;
 mod servers;
 mod simulator;
 mod support;

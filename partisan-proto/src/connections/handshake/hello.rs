@@ -16,8 +16,8 @@ use crate::types::{
 use crate::wire::{
     FEATURE_BROADCAST_AGES, FEATURE_BROADCAST_BATCHES, FEATURE_BROADCAST_FLOW,
     FEATURE_BROADCAST_SUMMARIES, FEATURE_CUSTOM, FEATURE_DIRECT_NEWS, FEATURE_FENCES, FEATURE_FLOW,
-    FEATURE_LEASE_OPTIONS, FEATURE_LEASES, FEATURE_LZ4, FEATURE_ON_DEMAND, FEATURE_ORDER,
-    FEATURE_TIMEOUTS, FEATURE_TLS, FEATURE_TRACES, Hello, Role, VersionRange,
+    FEATURE_GO_AWAY, FEATURE_LEASE_OPTIONS, FEATURE_LEASES, FEATURE_LZ4, FEATURE_ON_DEMAND,
+    FEATURE_ORDER, FEATURE_TIMEOUTS, FEATURE_TLS, FEATURE_TRACES, Hello, Role, VersionRange,
 };
 
 /// What all handshakes of a node share: the source of its hellos and proofs.
@@ -107,6 +107,7 @@ impl Identity {
                 | FEATURE_LEASE_OPTIONS
                 | FEATURE_TIMEOUTS
                 | FEATURE_TRACES
+                | FEATURE_GO_AWAY
                 | u64::from(of.dial_kind)
                 | self.discovery.features(cx)
                 | if config.on_demand.enabled { FEATURE_ON_DEMAND } else { 0 }

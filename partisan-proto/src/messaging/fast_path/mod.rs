@@ -21,5 +21,5 @@ mod sending;
 
 pub(crate) use lanes::LOAD_STEP;
 pub use lanes::LanePicker;
-pub use receiving::{FOLLOWERS_MAX, Progress, ReceiveOrder, ReceivePath, is_of_call};
+pub use receiving::{FOLLOWERS_MAX, Progress, ReceiveOrder, ReceivePath, is_of_call, may_be_held};
 pub use sending::{Fence, SendPath};

@@ -1,7 +1,7 @@
 //! Decides whether a received frame takes the fast path or goes through the event loop.
 
 use crate::types::ChannelId;
-use crate::wire::{Frame, ProcessMessage};
+use crate::wire::{Destination, Frame, ProcessMessage, ServerAt};
 
 /// The maximum number of consecutive frames that are diverted through the event loop only to
 /// preserve order. Without a limit, a continuous stream would never return to the fast path.
@@ -109,6 +109,17 @@ impl ReceiveOrder {
     #[must_use]
     pub const fn is_ordered(frame: &Frame) -> bool {
         frame.has_payload() && !matches!(frame, Frame::Relayed { .. } | Frame::Broadcast(_))
+    }
+}
+
+/// Whether a frame must go to the event loop while its node [is starting](crate::Node::is_starting),
+/// because the node may hold it, or the request that it withdraws.
+#[must_use]
+pub fn may_be_held(frame: &Frame) -> bool {
+    match frame {
+        Frame::App { destination, .. } => matches!(destination, Destination::Name(_)),
+        Frame::Request { header, .. } => !matches!(header.to, ServerAt::Process(_)),
+        frame => matches!(frame, Frame::Signal(_)),
     }
 }
 

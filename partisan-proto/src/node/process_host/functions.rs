@@ -14,7 +14,7 @@ use crate::node::Node;
 use crate::node::built_in::{self, RemoteSpawn, Served, SpawnRequest, Tags};
 use crate::processes::call::{Take, Turn};
 use crate::processes::host::{NameRefused, catch_as_failure};
-use crate::processes::{Actor, Input};
+use crate::processes::{Actor, Addressee, Input};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Bounded, Failure, ProcessName, ReplyTo, Serial};
 
@@ -43,7 +43,9 @@ impl ProcessHost {
         name: ProcessName,
         function: Function,
     ) -> Result<(), NameRefused> {
-        offer(&mut self.functions.functions, name, function)
+        offer(&mut self.functions.functions, name.clone(), function)?;
+        self.on_registered(Addressee::function(name.as_str()));
+        Ok(())
     }
 
     /// Removes a function. Returns whether there was one with this name.
@@ -93,6 +95,8 @@ impl ProcessHost {
                 if self.admit_request(node, process, reply_to)
                     && self.put_if_room(Key::Process(process), request)
                 {
+                    self.mailboxes.queued.iter_mut().for_each(|queued| _ = queued.insert(reply_to));
+                    self.on_requests_taken(process);
                     return None;
                 }
                 Err(Failure::Overloaded)
@@ -133,9 +137,19 @@ impl ProcessHost {
     pub(super) fn notify_ended_requests(&mut self, node: &mut Node) {
         let Some(parts) = node.optional.get_mut() else { return };
         for ended in parts.calls.table.take_ended() {
+            self.mailboxes.queued.iter_mut().for_each(|queued| _ = queued.remove(&ended.request));
             if let Some(process) = self.processes.get_mut(&ended.server) {
                 process.runner.callers.on_end(&ended);
             }
+        }
+    }
+
+    /// Updates the set of queued requests, if there is one, with those that a process has dequeued.
+    pub(super) fn on_requests_taken(&mut self, process: Serial) {
+        if let Some(queued) = &mut self.mailboxes.queued
+            && let Some(process) = self.processes.get_mut(&process)
+        {
+            process.runner.callers.collect_taken().iter().for_each(|it| _ = queued.remove(it));
         }
     }
 
@@ -149,6 +163,7 @@ impl ProcessHost {
         };
         // A shed request gets an error reply. Any other skipped request is dropped silently.
         let (turn, _) = entry.runner.callers.take(self.now, process, reply_to, Take::First);
+        self.on_requests_taken(process);
         if turn == Turn::Refuse {
             self.queue_event(built_in::reply(*reply_to, Err(Failure::Overloaded)));
         }

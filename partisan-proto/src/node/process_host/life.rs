@@ -8,7 +8,7 @@ use super::effects::Awaited;
 use super::mailboxes::{Entry, Key};
 use super::{HostEvent, Process, ProcessHost, State, next_serial};
 use crate::interface::declaration::Declaration;
-use crate::interface::{Command, ProcessAct, Signal, SpawnOptions};
+use crate::interface::{Command, Event, ProcessAct, Signal, SpawnOptions};
 use crate::node::Node;
 use crate::node::built_in::{Release, RemoteSpawn, act};
 use crate::processes::behaviour::{Report, Severity};
@@ -68,6 +68,7 @@ impl ProcessHost {
         if self.status.is_stopping() || self.handing_over.is_some() {
             return;
         }
+        self.finish_startup();
         let hands_over = |name| Declaration::of_server(name).is_some_and(|it| it.hands_over);
         if self.mailboxes.directory.registered().any(|(name, _)| hands_over(name)) {
             self.handing_over = Some(grace);
@@ -82,6 +83,13 @@ impl ProcessHost {
     pub fn retire(&mut self, now: Instant, grace: Duration) {
         self.is_retiring = true;
         self.stop(now, grace);
+    }
+
+    /// Whether an event closes the node's sessions for good, after its processes have exited.
+    pub(super) fn is_goodbye(&self, event: &Event) -> bool {
+        matches!(event, Event::Command { command: Command::Stop | Command::Leave, .. })
+            && self.status.is_stopping()
+            && self.stop.is_none()
     }
 
     fn stop_processes(&mut self, now: Instant, grace: Duration) {

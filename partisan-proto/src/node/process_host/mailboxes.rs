@@ -11,9 +11,9 @@ use crate::processes::host::{Directory, Intake, NameRefused, Queued, Runner};
 use crate::processes::mailbox::{
     Admission, Arrival, FlowControl, INBOX_GRACE, Load, Revoked, Sender,
 };
-use crate::processes::{Input, Offer};
-use crate::types::ordered::OrderedMap;
-use crate::types::{HandlerId, Instant, ProcessId, ProcessName, Serial};
+use crate::processes::{Addressee, Input, Offer};
+use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::{HandlerId, Instant, ProcessId, ProcessName, ReplyTo, Serial};
 use crate::wire::Destination;
 
 #[derive(Debug)]
@@ -28,6 +28,8 @@ pub(super) struct Mailboxes {
     pub(super) woken_offerers: Vec<Serial>,
     /// Until this time, senders wait for a full inbox that the application has not opened yet.
     pub(super) grace_until: Option<Instant>,
+    /// The open requests that no process has dequeued. `None` without `refuse_queued_at_shutdown`.
+    pub(super) queued: Option<OrderedSet<ReplyTo>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +65,7 @@ struct LiveReceivers<'a> {
     directory: &'a Directory<Key>,
     has_inbox: bool,
     has_all_names: bool,
+    queued: Option<&'a OrderedSet<ReplyTo>>,
 }
 
 impl ProcessHost {
@@ -89,6 +92,9 @@ impl ProcessHost {
         };
         let new = || Mailbox::new(destination.clone(), Admission::new(limit));
         mailboxes.all.entry(key).or_insert_with(new).admission.open();
+        if let Some(name) = destination.as_name() {
+            self.on_registered(Addressee::receiver(name));
+        }
         Ok(())
     }
 
@@ -269,17 +275,18 @@ impl ProcessHost {
 }
 
 impl Mailboxes {
-    pub(super) fn new(now: Instant, me: ProcessId, options: &HostOptions) -> Self {
+    pub(super) fn new(now: Instant, node: &Node, options: &HostOptions) -> Self {
         let has_inbox = !options.returns_unclaimed;
         let inbox = || Mailbox::new(Destination::Inbox, Admission::inbox(options.mailbox));
         Self {
-            directory: Directory::new(me.birth),
+            directory: Directory::new(node.own_process().birth),
             all: has_inbox.then(|| (Key::Inbox, inbox())).into_iter().collect(),
             last_named: 0,
             flow: FlowControl::new(options.overflow_bytes),
             woken: VecDeque::new(),
             woken_offerers: Vec::new(),
             grace_until: has_inbox.then(|| now + INBOX_GRACE),
+            queued: node.config().calls.refuse_queued_at_shutdown.then(OrderedSet::new),
         }
     }
 
@@ -396,7 +403,8 @@ impl Mailboxes {
         let has_all_names = options.returns_unclaimed;
         let inbox = self.all.get_mut(&Key::Inbox);
         let has_inbox = inbox.map_or(has_all_names, |inbox| inbox.admission.promise());
-        LiveReceivers { directory: &self.directory, has_inbox, has_all_names }
+        let queued = self.queued.as_ref();
+        LiveReceivers { directory: &self.directory, has_inbox, has_all_names, queued }
     }
 
     pub(super) fn on_actions_performed(&mut self, now: Instant) {
@@ -493,5 +501,9 @@ impl Receivers for LiveReceivers<'_> {
             Destination::Name(_) if self.has_all_names => true,
             _ => self.directory.find(destination).is_some(),
         }
+    }
+
+    fn is_queued(&self, request: &ReplyTo) -> bool {
+        self.queued.is_some_and(|queued| queued.contains(request))
     }
 }

@@ -41,6 +41,7 @@ mod functions;
 mod life;
 mod mailboxes;
 mod overview;
+mod startup;
 #[cfg(test)]
 mod tests;
 
@@ -55,6 +56,7 @@ use core::task::{Context, Waker};
 use self::effects::Awaited;
 use self::functions::Functions;
 use self::mailboxes::{Key, Mailboxes};
+use self::startup::Startup;
 use super::Node;
 use super::built_in::RemoteSpawn;
 use crate::interface::{Action, Command, Event, HeldSenders, Notification, Outbox};
@@ -118,6 +120,7 @@ pub struct ProcessHost {
     without_signal_room: OrderedSet<NodeId>,
     /// When the output of each process must be polled.
     deadlines: OrderedSet<(Instant, Serial)>,
+    startup: Option<Startup>,
     /// While a handover is in progress, the grace period of the shutdown that follows it.
     handing_over: Option<Duration>,
     is_retiring: bool,
@@ -253,7 +256,7 @@ impl ProcessHost {
             status: HostStatus::new(node.supervisor_seed(), drops_late),
             last_serial: Serial::NODE.0,
             processes: OrderedMap::new(),
-            mailboxes: Mailboxes::new(now, me, &options),
+            mailboxes: Mailboxes::new(now, node, &options),
             functions: Functions::new(node),
             counters: HostCounters::default(),
             report_limit: ReportLimit::default(),
@@ -271,6 +274,7 @@ impl ProcessHost {
             routes_version: node.routes().version(),
             without_signal_room: OrderedSet::new(),
             deadlines: OrderedSet::new(),
+            startup: node.is_starting().then(Startup::default),
             handing_over: None,
             is_retiring: false,
             stop: None,
@@ -282,9 +286,13 @@ impl ProcessHost {
         self.now = now;
         let has_drained = matches!(event, Event::Drained { .. });
         let name = self.mailboxes.directory.changed_by(&event);
+        self.report_startup(node, now, out);
         self.pass_trace(node, &event);
         if let Some(stop) = &self.stop {
             node.on_processes_stopping(stop);
+        }
+        if self.is_goodbye(&event) {
+            node.stop_serving(now, out);
         }
         match event {
             Event::Command { ticket: HOST_TICKET, command: Command::Send(send) } => {
@@ -374,7 +382,11 @@ impl ProcessHost {
     pub fn wake_at(&self) -> Option<Instant> {
         let deadline = self.deadlines.first().map(|(at, _)| *at);
         let stop = self.stop.as_ref().map(Stop::wake_at);
-        [deadline, stop, self.retry_at, self.mailboxes.grace_until].into_iter().flatten().min()
+        let startup = self.startup.as_ref().is_some_and(Startup::has_news).then_some(self.now);
+        [deadline, stop, startup, self.retry_at, self.mailboxes.grace_until]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Runs one step of an actor, for a [`HostEvent::Ready`]. That event comes again if the actor
@@ -531,6 +543,7 @@ impl ProcessHost {
     }
 
     fn after_step(&mut self, process: Serial) {
+        self.on_requests_taken(process);
         self.effects.extend(self.effect_buffer.drain(..).map(|effect| (process, effect)));
         self.schedule(process);
     }

@@ -6,6 +6,7 @@
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::fmt;
 use core::panic::RefUnwindSafe;
 
@@ -64,6 +65,8 @@ pub(super) type CopiedCall = (Wait, Option<TraceParent>);
 struct Copied {
     waits: OrderedMap<ReplyTo, CopiedCall>,
     queue: ServerQueue,
+    /// The requests that the actor has dequeued, until its host collects them.
+    taken: Option<Vec<ReplyTo>>,
     atomic_counters: Arc<AtomicCounters>,
 }
 
@@ -71,7 +74,7 @@ struct Copied {
 #[derive(Debug)]
 pub(crate) struct EndedRequest {
     pub(crate) server: Serial,
-    pub(super) request: ReplyTo,
+    pub(crate) request: ReplyTo,
     /// When the caller stopped waiting. `None` if the call got a reply.
     pub(super) abandoned_at: Option<Instant>,
 }
@@ -114,7 +117,8 @@ impl Callers {
             let waits = OrderedMap::new();
             let queue = ServerQueue::default();
             let atomic_counters = Arc::clone(atomic_counters);
-            self.source = Source::Copied(Box::new(Copied { waits, queue, atomic_counters }));
+            let copied = Copied { waits, queue, taken: None, atomic_counters };
+            self.source = Source::Copied(Box::new(copied));
         }
         let Source::Copied(copied) = &mut self.source else { return true };
         let is_admitted = is_local || copied.queue.admits(&mut wait, atomic_counters);
@@ -122,6 +126,13 @@ impl Callers {
             copied.waits.insert(request, (wait, trace));
         }
         is_admitted
+    }
+
+    /// Returns the requests that the actor has dequeued since the last call. The first call begins
+    /// that record.
+    pub(crate) fn collect_taken(&mut self) -> Vec<ReplyTo> {
+        let Source::Copied(copied) = &mut self.source else { return Vec::new() };
+        copied.taken.replace(Vec::new()).unwrap_or_default()
     }
 
     pub(crate) fn on_end(&mut self, &EndedRequest { request, abandoned_at, .. }: &EndedRequest) {
@@ -147,7 +158,8 @@ impl Callers {
             Source::Unknown => (Turn::Begin(None), None),
             Source::Shared(callers) => callers.take_request(request, me, serving),
             Source::Copied(copied) => {
-                let Copied { waits, queue, atomic_counters } = &mut **copied;
+                let Copied { waits, queue, taken, atomic_counters } = &mut **copied;
+                taken.iter_mut().for_each(|taken| taken.push(*request));
                 let (wait, trace) =
                     waits.get_mut(request).map(|(wait, trace)| (wait, *trace)).unzip();
                 (queue.take((request, wait), serving, atomic_counters, || now), trace.flatten())

@@ -6,6 +6,7 @@
 //! get at most half of the bandwidth, so streams cannot starve. A chunk overtakes nothing.
 
 use super::backlog::{CallMessage, FRAME_OVERHEAD, Outgoing};
+use super::wait::Limit;
 use super::{CallDriver, CallTable, Calls};
 use crate::interface::{Call, Server};
 use crate::processes::envelope::STREAM_OPENING;
@@ -111,6 +112,16 @@ impl<D: CallDriver> Calls<D> {
             false => ChunkSender::General,
         })
     }
+}
+
+/// Whether a request has the form of a stream's opening, or of a chunk, which may be a merged one. The
+/// errors of those calls end their streams, so a shutdown does not change them.
+#[inline]
+pub(super) fn is_of_stream(caller: Serial, limit: Limit, payload: &[u8]) -> bool {
+    let is_chunk = limit == Limit::Exempt
+        && caller != Serial::NODE
+        && matches!(payload.get(6..8), Some([0, 0 | 0x80]));
+    is_chunk || payload.starts_with(STREAM_OPENING)
 }
 
 impl<C> CallTable<C> {

@@ -22,6 +22,10 @@
 //! withdrawal uses the same connection, so it cannot overtake the request. A reply that arrives
 //! later is dropped and counted.
 //!
+//! A node that shuts down gracefully ends each lane with a list of its unanswered requests, like the
+//! `GOAWAY` of HTTP/2. The other calls on that lane were never begun, so they fail with
+//! [`CallError::NotSent`]. Streams keep their usual errors.
+//!
 //! **Deadline propagation and load shedding.** A request carries its remaining time. A server skips
 //! a request that has expired or was withdrawn, and its node does not send a reply to such a
 //! request. Requests without a timeout are always handled. Once calls have timed out in the queue
@@ -106,6 +110,7 @@ mod class;
 mod counters;
 mod ended;
 mod followers;
+mod go_away;
 mod missed;
 mod open;
 mod pacer;
@@ -160,6 +165,17 @@ pub trait CallDriver {
 
     /// Locks the table.
     fn table(&mut self) -> impl DerefMut<Target = CallTable<Self::Caller>>;
+
+    /// Locks the table of the calls between nodes. Only a driver with several tables implements this.
+    fn remote_table(&mut self) -> impl DerefMut<Target = CallTable<Self::Caller>> {
+        self.table()
+    }
+
+    /// Whether a request is known to wait in a queue that the table does not track: see
+    /// [`Receivers::is_queued`](crate::driver::queues::Receivers::is_queued).
+    fn is_queued(&self, _request: &ReplyTo) -> bool {
+        false
+    }
 
     /// Whether a request that this node serves still awaits its reply. A driver with several tables
     /// checks the one that holds the request.

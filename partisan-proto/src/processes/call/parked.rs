@@ -115,7 +115,10 @@ impl<D: CallDriver> Calls<D> {
         let Some((peer, path, mut outgoing)) = self.0.table().parked.take(number) else { return };
         let lane = match path {
             Path::Lane(lane) => lane,
-            Path::Back(route) => return self.send(route, outgoing),
+            Path::Back(route) => {
+                self.0.table().ledger.on_released(route, &outgoing);
+                return self.send(route, outgoing);
+            }
         };
 
         self.fit_trace(peer, lane, &mut outgoing);
@@ -139,7 +142,7 @@ impl<D: CallDriver> Calls<D> {
                     self.on_request_sent(route, address);
                 }
             }
-            Ok(route) => self.send(route, outgoing),
+            Ok(route) => self.send_foreign_reply(route, outgoing),
             Err(error) if is_request => self.fail(address, CallError::NotSent(error)),
             Err(_) => self.0.table().counters.unsent += 1,
         }
@@ -210,6 +213,10 @@ impl<D: CallDriver> Calls<D> {
             && !call.route.is_some_and(CallRoute::is_parked)
         {
             call.route = Some(CallRoute { peer, connection: NO_SESSION });
+        }
+
+        if let Path::Back(route) = path {
+            table.ledger.on_withheld(route, &outgoing);
         }
 
         if table.parked.bytes(peer) < table.limits.max_waiting_bytes {

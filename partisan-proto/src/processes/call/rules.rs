@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::backlog::{CallMessage, Next, Outgoing};
+use super::chunks::is_of_stream;
 use super::followers::Purpose;
 use super::open::OpenCall;
 use super::pacer::{PROBE_OWNER, PROBE_TARGET};
@@ -83,10 +84,12 @@ impl<D: CallDriver> Calls<D> {
         let fault = servant.is_none().then_some(CallError::Failed(Failure::NoProcess));
 
         let mut table = self.0.table();
-        let is_refused = server.is_some_and(|server| table.local_only.contains(&server));
+        let is_refused = table.ledger.is_closed
+            || server.is_some_and(|server| table.local_only.contains(&server));
         let fault = fault.or_else(|| is_refused.then_some(CallError::Failed(Failure::Overloaded)));
         wait.is_of_library = purpose.is_of_library(&table, server);
         wait.may_be_system = may_be_system(&payload);
+        wait.is_of_stream = is_of_stream(request.owner, limit, &payload);
         let call = OpenCall { caller: None, route: Some(route), server, deadline: None, wait };
         let begun = table.begin(reply_to, call, fault, is_for_library);
         drop(table);
@@ -135,21 +138,28 @@ impl<D: CallDriver> Calls<D> {
             Some(call) => call.wait.has_expired(now),
             None => table.is_abandoned(&reply_to),
         };
+        let request_route = served.as_ref().and_then(|call| call.route);
+        let wait = served.map_or(Wait::EXEMPT, |call| call.wait);
+        let is_overloaded = request_route.is_some() && is_overload(&result);
+        let reply = Outgoing { address: reply_to, message: CallMessage::Reply(result), wait };
         if is_caller_gone {
             table.counters.unsent += 1;
+            // The caller's clock may be slower, so it can still be waiting.
+            if let Some(route) = request_route {
+                table.ledger.on_reply(route, &reply);
+                table.ledger.on_withheld(route, &reply);
+            }
             return;
         }
 
-        let request_route = served.as_ref().and_then(|call| call.route);
-        let wait = served.map_or(Wait::EXEMPT, |call| call.wait);
-        table.counters.overloaded += u64::from(request_route.is_some() && is_overload(&result));
+        table.counters.overloaded += u64::from(is_overloaded);
         let given_route =
             connection.map(|connection| CallRoute { peer: reply_to.node, connection });
         let route = given_route.or(request_route);
         let has_backlog = route.is_some_and(|route| table.backlog.has(route));
+        route.into_iter().for_each(|route| table.ledger.on_reply(route, &reply));
         drop(table);
 
-        let reply = Outgoing { address: reply_to, message: CallMessage::Reply(result), wait };
         match route {
             Some(route) if self.must_park_reply(route.peer, &reply) => {
                 self.park(route.peer, Path::Back(route), reply);
@@ -162,19 +172,31 @@ impl<D: CallDriver> Calls<D> {
                 Ok(route) if self.must_wait(route) => {
                     self.park(route.peer, Path::Lane(Lane::default()), reply)
                 }
-                Ok(route) => self.send(route, reply),
+                Ok(route) => self.send_foreign_reply(route, reply),
                 Err(_) => self.0.table().counters.unsent += 1,
             },
         }
     }
 
+    /// Sends the reply to a request that another node has received.
+    pub(super) fn send_foreign_reply(&mut self, route: CallRoute, reply: Outgoing) {
+        self.0.table().ledger.on_reply(route, &reply);
+        self.send(route, reply);
+    }
+
     /// Handles a reply from a peer.
     pub fn on_reply(&mut self, route: CallRoute, header: ReplyHeader, payload: Bytes) {
+        let me = self.0.instance().node;
+        if header == ReplyHeader::GO_AWAY {
+            return self.0.remote_table().ledger.on_go_away(me, route, &payload);
+        }
         let ReplyHeader { birth, request, failure } = header;
         if (birth, request.owner) == (Incarnation::NONE, PROBE_OWNER) {
             return self.on_probe_reply(route, request.number);
         }
-        let address = ReplyTo { node: self.0.instance().node, birth, request };
+
+        let address = ReplyTo { node: me, birth, request };
+        self.0.remote_table().ledger.on_received(route, address, failure.as_ref());
         self.finish(address, Some(route), failure.map_or(Ok(payload), Err));
     }
 
@@ -192,7 +214,10 @@ impl<D: CallDriver> Calls<D> {
     /// Handles the withdrawal of a request by a peer.
     pub fn on_abandon(&mut self, peer: NodeId, birth: Incarnation, request: RequestId) {
         let now = self.0.now();
-        self.0.table().on_caller_gone(now, &ReplyTo { node: peer, birth, request });
+        let address = ReplyTo { node: peer, birth, request };
+        let mut table = self.0.table();
+        table.on_caller_gone(now, &address);
+        table.ledger.on_abandoned(&address);
     }
 
     /// Fails the calls whose deadline has passed, and discards lost probes.
@@ -243,9 +268,21 @@ impl<D: CallDriver> Calls<D> {
 
         made.into_iter().for_each(|request| self.abandon(request));
         for reply_to in served {
-            self.reply(reply_to, Err(Failure::Exited(reason.clone())));
+            let failure = match self.is_refused_at_exit(process, &reply_to) {
+                true => Failure::Overloaded,
+                false => Failure::Exited(reason.clone()),
+            };
+            self.reply(reply_to, Err(failure));
         }
         self.0.table().forget_server(process);
+    }
+
+    /// Whether a server has exited during a shutdown without dequeuing this request, and the settings
+    /// ask to tell its caller so.
+    fn is_refused_at_exit(&mut self, server: Serial, request: &ReplyTo) -> bool {
+        let can_refuse = self.0.table().can_refuse(request);
+        can_refuse
+            && (self.0.is_queued(request) || self.0.table().close_queue_before(server, request))
     }
 
     /// Makes a spared parent serve only its own node. Later requests from peers fail with `Overloaded`. The
@@ -270,8 +307,14 @@ impl<D: CallDriver> Calls<D> {
     pub fn on_closed(&mut self, is_closed: impl Fn(CallRoute) -> bool) {
         let is_lost = |route: CallRoute| !route.is_parked() && is_closed(route);
         let lost = self.0.table().open.filter(|call| call.route.is_some_and(is_lost));
-        lost.into_iter().for_each(|address| self.fail(address, CallError::NoConnection));
-        self.0.table().backlog.pacers.retain(|route, _| !is_closed(*route));
+        for address in lost {
+            let error = self.0.table().error_of_lost(&address);
+            self.fail(address, error);
+        }
+
+        let mut table = self.0.table();
+        table.backlog.pacers.retain(|route, _| !is_closed(*route));
+        table.ledger.on_closed(&is_closed);
     }
 
     /// Sends as much of the backlog as the connections accept. The driver calls this when a
@@ -294,7 +337,10 @@ impl<D: CallDriver> Calls<D> {
         match next {
             None => return false,
             Some(Next::Send(position, outgoing)) => {
+                // Count a reply first, because a failure to send it clears the count of its lane.
+                self.0.table().ledger.on_released(route, &outgoing);
                 if !self.try_send(route, &outgoing) {
+                    self.0.table().ledger.on_withheld(route, &outgoing);
                     return false;
                 }
                 self.0.table().backlog.on_sent(now, route, position);
@@ -338,6 +384,7 @@ impl<D: CallDriver> Calls<D> {
         }
 
         let mut wait = Wait { chunk_sender, can_spread, ..Wait::new(Some(now), limit) };
+        wait.is_of_stream = is_of_stream(request.owner, limit, &payload);
         let is_for_library = is_of_library(&to);
         let purpose = Purpose::of(&to, &payload);
         wait.is_of_library = purpose != Purpose::Other
@@ -371,7 +418,7 @@ impl<D: CallDriver> Calls<D> {
         match self.0.send(route, frame) {
             Ok(()) => self.on_request_sent(route, address),
             Err(error) if is_temporary(&error) => self.defer(route, outgoing),
-            Err(CommandError::NoSuchConnection(_)) => self.fail(address, CallError::NoConnection),
+            Err(CommandError::NoSuchConnection(_)) => self.fail_unsent(route, &outgoing),
             Err(error) => self.fail(address, CallError::NotSent(error)),
         }
     }
@@ -385,6 +432,7 @@ impl<D: CallDriver> Calls<D> {
         caller: D::Caller,
     ) {
         wait.may_be_system = may_be_system(&payload);
+        wait.is_of_stream = is_of_stream(request.owner, wait.limit, &payload);
         let reply_to = self.address(request);
         let server = process_of(&servant);
         let fault = (server == Some(request.owner)).then_some(CallError::CallingItself);
@@ -610,13 +658,17 @@ impl<D: CallDriver> Calls<D> {
 
         match sent {
             Err(error) if is_temporary(&error) => return false,
-            Err(_) if is_reply => self.0.table().counters.unsent += 1,
+            Err(_) if is_reply => {
+                let mut table = self.0.table();
+                table.counters.unsent += 1;
+                table.ledger.on_send_failed(route);
+            }
             // Race: the call may have entered the table after `on_closed` failed the calls of this
             // connection.
             Err(CommandError::NoSuchConnection(_))
                 if matches!(message, CallMessage::Request(..)) =>
             {
-                self.fail(address, CallError::NoConnection);
+                self.fail_unsent(route, outgoing);
             }
             // Any other error closes the connection, which fails its calls on both nodes.
             _ => {}

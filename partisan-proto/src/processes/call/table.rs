@@ -8,6 +8,7 @@ use core::mem;
 use super::backlog::{Backlog, CallMessage, Outgoing, no_call};
 use super::callers::{CopiedCall, EndedRequest};
 use super::counters::AtomicCounters;
+use super::go_away::ReplyLedger;
 use super::open::{OpenCall, OpenCalls};
 use super::parked::Parked;
 use super::queue::{ServerQueue, Serving, Turn};
@@ -34,6 +35,7 @@ pub struct CallTable<C> {
     pub(super) open: OpenCalls<C>,
     pub(super) backlog: Backlog,
     pub(super) parked: Parked,
+    pub(super) ledger: ReplyLedger,
     pub(super) counters: CallCounters,
     /// How many open calls this node has made.
     made: usize,
@@ -55,6 +57,9 @@ pub struct CallTable<C> {
     pub(super) stream_senders: OrderedSet<Serial>,
     /// The processes that serve only their own node.
     pub(super) local_only: OrderedSet<Serial>,
+    /// The servers that have exited with queued requests, which were refused. `None` unless the node
+    /// is shutting down with `refuse_queued_at_shutdown`.
+    closed_queues: Option<OrderedSet<Serial>>,
     /// The trace contexts of the open calls that this node serves. Most calls have none.
     traces: OrderedMap<ReplyTo, TraceParent>,
 }
@@ -102,6 +107,7 @@ impl<C> CallTable<C> {
             open: OpenCalls::new(),
             backlog: Backlog::default(),
             parked: Parked::default(),
+            ledger: ReplyLedger::default(),
             counters: CallCounters::default(),
             made: 0,
             local: 0,
@@ -113,6 +119,7 @@ impl<C> CallTable<C> {
             of_library: OrderedSet::new(),
             stream_senders: OrderedSet::new(),
             local_only: OrderedSet::new(),
+            closed_queues: None,
             traces: OrderedMap::new(),
         }
     }
@@ -140,6 +147,10 @@ impl<C> CallTable<C> {
         now: impl FnOnce() -> Instant,
     ) -> Turn {
         let Queues::Here(queues) = &mut self.queues else { return Turn::Begin(None) };
+        // Race: a process that has been ended can go on until its thread yields.
+        if self.closed_queues.as_ref().is_some_and(|closed| closed.contains(&server)) {
+            return Turn::Skip;
+        }
         let request = (request, self.open.get_mut(request).map(|call| &mut call.wait));
         with_queue(queues, server, |queue| queue.take(request, serving, &self.atomic_counters, now))
     }
@@ -207,6 +218,33 @@ impl<C> CallTable<C> {
             .iter()
             .filter_map(|(route, pacer)| Some((pacer.deadline()?, no_call(route.peer))));
         probes.chain(self.open.first_deadline()).min()
+    }
+
+    /// Records that the node has begun to stop its processes: see
+    /// [`CallConfig::refuse_queued_at_shutdown`].
+    #[doc(hidden)]
+    pub fn on_stopping(&mut self) {
+        if self.limits.refuse_queued_at_shutdown {
+            self.closed_queues.get_or_insert_default();
+        }
+    }
+
+    /// Whether a request that its exited server has left open may be refused, if it was never dequeued.
+    pub(super) fn can_refuse(&self, request: &ReplyTo) -> bool {
+        let is_plain = |call: &OpenCall<C>| !call.wait.may_be_system && !call.wait.is_of_stream;
+        self.closed_queues.is_some() && self.open.get(request).is_some_and(is_plain)
+    }
+
+    /// Whether this table knows that a server has not dequeued a request. If so, that server can
+    /// dequeue nothing any more.
+    pub(super) fn close_queue_before(&mut self, server: Serial, request: &ReplyTo) -> bool {
+        let stage = self.open.get(request).map(|call| call.wait.stage);
+        let is_queued = matches!(self.queues, Queues::Here(_))
+            && matches!(stage, Some(Stage::Queued | Stage::Counted));
+        if let Some(closed) = self.closed_queues.as_mut().filter(|_| is_queued) {
+            closed.insert(server);
+        }
+        is_queued
     }
 
     /// Drops all open calls and their callers without an outcome, because the node has stopped.
@@ -472,6 +510,7 @@ impl<C> CallTable<C> {
 
     /// Adds a message to the backlog. Returns `false` if it is dropped instead.
     pub(super) fn defer(&mut self, now: Instant, route: CallRoute, mut outgoing: Outgoing) -> bool {
+        self.ledger.on_withheld(route, &outgoing);
         let load = self.backlog.load(route);
         // Replies may queue up to twice `max_waiting_bytes`.
         let is_full = load.reply_bytes / 2 >= self.limits.max_waiting_bytes;

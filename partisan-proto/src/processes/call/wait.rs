@@ -22,6 +22,8 @@ pub(crate) struct Wait {
     pub(super) is_of_library: bool,
     /// Whether the payload that this node sends ends in a trace context.
     pub(super) is_traced: bool,
+    /// Whether the request looks like the opening or a chunk of a stream.
+    pub(super) is_of_stream: bool,
     /// Whether the request may take any lane of its channel.
     pub(super) can_spread: bool,
     /// Set if the request is the chunk of a stream.
@@ -66,6 +68,7 @@ impl Wait {
             may_be_system,
             is_of_library,
             is_traced,
+            is_of_stream: false,
             can_spread: false,
             chunk_sender: None,
         }

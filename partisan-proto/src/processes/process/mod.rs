@@ -1,6 +1,7 @@
 //! The core's view of a node's processes: names, monitors, links, timers and exit signals.
 
 mod actor;
+mod early_mail;
 pub(super) mod host_status;
 mod leasing;
 mod limits;
@@ -27,6 +28,8 @@ pub use actor::{Actor, ActorContext, Effect, Input, MAX_PANICS};
 
 use core::hash::Hash;
 
+use self::early_mail::EarlyMail;
+pub(crate) use self::early_mail::{Addressee, Cancelable, Early, EarlyRequest};
 use self::leasing::Leasing;
 pub(crate) use self::leasing::{Condition, Mail, Order, VoterRoute};
 use self::limits::{Limit, LimitReports};
@@ -72,6 +75,7 @@ pub(crate) struct Processes {
     leasing: Leasing,
     limits: LimitReports,
     pub(crate) parents: Parents,
+    pub(crate) early_mail: EarlyMail,
 }
 
 #[derive(Debug, Default, Hash)]
@@ -105,6 +109,7 @@ impl Processes {
             leasing: Leasing::default(),
             limits: LimitReports::default(),
             parents: Parents::default(),
+            early_mail: EarlyMail::default(),
         }
     }
 
@@ -477,11 +482,27 @@ impl Processes {
         message: ProcessMessage,
     ) {
         if self.order.record_signal(from.node) {
+            self.handle_or_hold(cx, transport, from, message);
+        }
+    }
+
+    /// Handles a peer's signal that is no duplicate, unless it must wait for its name.
+    fn handle_or_hold(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        from: Instance,
+        message: ProcessMessage,
+    ) {
+        if let ProcessMessage::Demonitor { monitor } = message {
+            self.early_mail.cancel(Cancelable::monitor(from.node, monitor));
+        }
+        if let Some(Early::Signal(_, message)) = self.hold(cx, Early::Signal(from, message)) {
             self.handle(cx, transport, from, message);
         }
     }
 
-    fn handle(
+    pub(crate) fn handle(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
@@ -637,6 +658,7 @@ impl Processes {
         self.timers.hash(hasher);
         self.order.hash(hasher);
         self.leasing.hash(hasher);
+        self.early_mail.fingerprint(hasher);
     }
 }
 

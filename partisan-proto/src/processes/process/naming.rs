@@ -25,6 +25,7 @@ impl Processes {
 
         let process = self.table.get_mut(&serial).ok_or(CommandError::NoSuchProcess(serial))?;
         process.names.insert(name.clone());
+        self.early_mail.on_process_named(&name);
         self.names.insert(name, serial);
         Ok(())
     }

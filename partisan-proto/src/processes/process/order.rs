@@ -372,7 +372,7 @@ impl Processes {
             }
         }
 
-        self.handle(cx, transport, from, message);
+        self.handle_or_hold(cx, transport, from, message);
     }
 
     /// Handles the control messages of the signal ordering protocol.

@@ -125,6 +125,7 @@ impl Processes {
     ) {
         self.watchers.forget(node);
         self.order.forget(node);
+        self.early_mail.on_session_ended(node);
 
         for (monitor, watched) in self.watches.take_node(node) {
             self.fire_disconnected(cx, monitor, watched, reason);

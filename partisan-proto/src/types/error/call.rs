@@ -17,7 +17,8 @@ pub enum Failure {
     Exited(ExitReason),
     /// The function rejected the request, with an application-defined payload (`throw`).
     Thrown(ReasonBytes),
-    /// The node is at its limit of concurrent calls, or the server's mailbox is full.
+    /// The node is at its limit of concurrent calls, the server's mailbox is full, or the node is
+    /// shutting down and has not begun the request.
     Overloaded,
     /// The reply is larger than the caller's node accepts.
     AnswerTooLarge,
@@ -39,7 +40,7 @@ pub enum CallError {
     /// processed the request.
     #[error("the connection was lost; the server may still have processed the request")]
     NoConnection,
-    /// The request was not sent.
+    /// The request was not sent, or its node shut down gracefully before it accepted the request.
     #[error("not sent: {0}")]
     NotSent(CommandError),
     /// A process called itself (`calling_self`), which would deadlock.
@@ -53,18 +54,23 @@ pub enum CallError {
     },
 }
 
+impl Failure {
+    /// Whether the server has certainly not executed the request.
+    #[inline]
+    pub(crate) const fn is_refusal(&self) -> bool {
+        // `NotUnderstood` is not listed, because it also covers a reply that fails to serialize.
+        matches!(self, Self::NoProcess | Self::NoFunction | Self::Overloaded)
+    }
+}
+
 impl CallError {
     /// Whether the server may have executed the request. If not, it is safe to retry.
     #[must_use]
     pub const fn may_have_run(&self) -> bool {
         match self {
-            // `NotUnderstood` is not listed, because it also covers a reply that fails to
-            // serialize.
-            Self::Failed(Failure::NoProcess | Failure::NoFunction | Failure::Overloaded)
-            | Self::NotSent(_)
-            | Self::CallingItself
-            | Self::TooManyCalls { .. } => false,
-            Self::Failed(_) | Self::Timeout | Self::NoConnection => true,
+            Self::Failed(failure) => !failure.is_refusal(),
+            Self::NotSent(_) | Self::CallingItself | Self::TooManyCalls { .. } => false,
+            Self::Timeout | Self::NoConnection => true,
         }
     }
 }

@@ -48,7 +48,7 @@ impl Recording {
                 let server = self.processes.of_server(to, &header.to);
                 self.calls.on_request(call, (to, server), &payload)
             }
-            Frame::Reply { header, payload } => {
+            Frame::Reply { header, payload } if !frame.is_go_away() => {
                 let call = ReplyTo { node: to, birth: header.birth, request: header.request };
                 self.calls.on_reply(call, header.failure.as_ref().map_or(Ok(payload), Err))
             }

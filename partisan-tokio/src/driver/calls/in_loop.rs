@@ -5,12 +5,15 @@ use std::mem;
 use partisan_proto::driver::call::{CallRoute, Calls, Deadline};
 use partisan_proto::driver::fast_path::is_of_call;
 use partisan_proto::interface::{Call, ProcessAct};
-use partisan_proto::types::{ConnectionId, RequestId, Serial};
+use partisan_proto::types::{ConnectionId, RequestId, Serial, Ticket};
 use partisan_proto::wire::Frame;
-use partisan_proto::{Event, ExitReason};
+use partisan_proto::{Action, Event, ExitReason};
 
 use super::{CallAdapter, Caller, on_frame};
 use crate::driver::event_loop::EventLoop;
+
+/// The ticket to which the core replies when it releases a held request. No command has it.
+pub(crate) const HELD_CALL: Ticket = Ticket(0);
 
 /// A process that has exited or a connection that has closed. Its calls fail only after the core's
 /// signals about it are delivered, so that a caller sees the signals first, as with other drivers.
@@ -58,6 +61,21 @@ impl EventLoop {
     pub(crate) fn refuse_peers_of_spared_parents(&mut self) {
         for process in self.core.take_spared_parents() {
             Calls(CallAdapter::new(&self.driver)).refuse_peers(process);
+        }
+    }
+
+    /// Handles the next request that the core has held during the startup.
+    pub(crate) fn serve_held_call(&mut self) {
+        if let Some((route, frame)) = self.core.take_held_call() {
+            on_frame(CallAdapter::new(&self.driver), route, frame);
+        }
+    }
+
+    /// Ends each lane with its go-away: see `CallTable::go_away`.
+    pub(crate) fn stop_serving(&mut self) {
+        let frames = self.driver.calls.main.table().go_away(self.core.routes());
+        for (connection, frame) in frames {
+            self.perform_one(Action::Send { connection, frame });
         }
     }
 
@@ -117,7 +135,11 @@ impl EventLoop {
             // A call frame on this connection violates the protocol, which the core handles.
             return Some(Event::Received { connection, frame });
         };
-        on_frame(self.adapter(), CallRoute { peer: lane.peer, connection }, frame);
+        let route = CallRoute { peer: lane.peer, connection };
+        if let Some(frame) = self.core.hold_call(self.now, HELD_CALL, (route, frame), &mut self.out)
+        {
+            on_frame(self.adapter(), route, frame);
+        }
         Some(Event::Heard { connection })
     }
 

@@ -30,7 +30,7 @@ use partisan_proto::interface::ProcessAct;
 use partisan_proto::types::{CallError, Failure, ReplyTo, Serial, TraceParent};
 use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
 
-pub(crate) use self::in_loop::{Ended, is_call_event};
+pub(crate) use self::in_loop::{Ended, HELD_CALL, is_call_event};
 pub(crate) use self::pending::{Outcome, PendingCall};
 use self::port::CallAdapter;
 pub(crate) use self::port::Caller;

@@ -127,6 +127,11 @@ impl CallDriver for CallAdapter<'_> {
         self.shard.table()
     }
 
+    #[inline]
+    fn remote_table(&mut self) -> impl DerefMut<Target = CallTable<Caller>> {
+        self.driver.calls.main.table()
+    }
+
     fn is_open(&mut self, request: &ReplyTo) -> bool {
         CallAdapter::new(self.driver).at(request).table().contains(request)
     }

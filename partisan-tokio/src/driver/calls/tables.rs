@@ -101,6 +101,11 @@ impl CallTables {
         self.main.table().add_stream_sender(process);
     }
 
+    /// See `CallTable::on_stopping`.
+    pub(crate) fn on_stopping(&self) {
+        self.all().for_each(|shard| shard.table().on_stopping());
+    }
+
     /// Drops all calls, because the node has stopped.
     pub(crate) fn clear(&self) {
         self.all().for_each(|shard| shard.table().clear());

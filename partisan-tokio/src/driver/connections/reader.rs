@@ -12,7 +12,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
-use partisan_proto::driver::fast_path::{ReceiveOrder, ReceivePath};
+use partisan_proto::driver::fast_path::{ReceiveOrder, ReceivePath, may_be_held};
 use partisan_proto::driver::mailbox::{Arrival, Patience};
 use partisan_proto::driver::queues::HEARD_EVERY;
 use partisan_proto::types::{CloseReason, DecodeError, TlsError};
@@ -265,7 +265,9 @@ impl Reader {
                 }
                 // Shortcut for the most common frame, when there is nothing that it could overtake.
                 Ok(Decoded::Frame(Frame::App { destination, payload }))
-                    if self.order.is_clear() && !driver.interception.is_active() =>
+                    if self.order.is_clear()
+                        && !driver.interception.is_active()
+                        && !driver.is_starting() =>
                 {
                     frames += 1;
                     self.buffer_message(Arrived { destination, payload });
@@ -348,6 +350,7 @@ impl Reader {
                 path => break path == ReceivePath::Fast,
             }
         };
+        let is_fast = is_fast && !(driver.is_starting() && may_be_held(&frame));
         if is_fast && let Frame::App { destination, payload } = frame {
             self.buffer_message(Arrived { destination, payload });
             return Ok(());

@@ -36,6 +36,7 @@ impl EventLoop {
         }
         self.driver.is_stopping.store(true, Ordering::Release);
         self.driver.readiness.lock().on_stop();
+        self.finish_startup();
         // Start the handover. Its reply is not needed, because `continue_stop` polls the core.
         self.command(Command::HandOver, oneshot::channel().0);
         self.processes.stopping = Some(Stopping {
@@ -67,6 +68,7 @@ impl EventLoop {
             let now = self.driver.clock();
             let grace = self.driver.limits.process_grace;
             self.driver.host_status.on_stop();
+            self.driver.calls.on_stopping();
             let entries = &self.processes.entries;
             let is_supervisor =
                 |process| entries.get(&process).is_some_and(|it| it.state.is_supervisor());
@@ -93,6 +95,7 @@ impl EventLoop {
                         tracing::warn!("a function did not end in time and was canceled");
                     }
                     self.driver.flush_followers();
+                    self.stop_serving();
                     leaves.into_iter().for_each(|reply| self.command(Command::Leave, reply));
                     replies.into_iter().for_each(|reply| self.command(Command::Stop, reply));
                 }

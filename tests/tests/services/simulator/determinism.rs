@@ -481,6 +481,7 @@ async fn program(
     let (node, _) = Node::start_with_events(settings).await?;
     node.discover(["one", "two", "three"].map(contact).to_vec()).detach();
     node.register_function("echo", |number: u8| async move { Ok::<_, ()>(number) })?;
+    node.finish_startup();
     let store = ServerProcess::new(Kv::new(Limits::default()));
     let store = node.start_behaviour(StartOptions::default(), store).await?;
     let _kept = (

@@ -2,6 +2,7 @@
 
 mod chunks;
 mod expiry;
+mod go_away;
 mod random;
 mod table;
 

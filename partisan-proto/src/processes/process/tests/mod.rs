@@ -2,6 +2,7 @@
 
 mod aliases;
 mod broadcasts;
+mod early_mail;
 mod goodbyes;
 mod links;
 mod membership;

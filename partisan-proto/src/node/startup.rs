@@ -1,0 +1,166 @@
+//! Connects the mail that a starting node holds to its frames, its calls and its driver.
+
+use super::Node;
+use super::parts::Parts;
+use crate::interface::{Action, Answer, Context, Delivery, Outbox};
+use crate::processes::call::CallRoute;
+use crate::processes::{Addressee, Cancelable, Early, EarlyRequest};
+use crate::types::{Instant, Ticket};
+use crate::wire::{Frame, ProcessMessage};
+
+impl Node {
+    /// Whether the node holds what peers send to names that are not registered yet: see
+    /// [`ProcessConfig::hold_until_started`](crate::config::ProcessConfig::hold_until_started).
+    #[must_use]
+    pub fn is_starting(&self) -> bool {
+        self.config.processes.hold_until_started
+            && self.optional.get().is_none_or(|parts| !parts.processes.early_mail.has_started())
+    }
+
+    /// Records that the application has registered all its names. What is still held gets the answer
+    /// for an unknown name. Does nothing unless the node [is starting](Node::is_starting).
+    pub fn finish_startup(&mut self, now: Instant, out: &mut Outbox) {
+        self.run_at(now, out, |parts, cx| parts.finish_startup(cx));
+    }
+
+    /// Releases what is held for a new mailbox of the driver. The node knows the names of processes
+    /// itself. Does nothing unless the node [is starting](Node::is_starting).
+    pub fn on_mailbox_opened(&mut self, now: Instant, name: &str, out: &mut Outbox) {
+        self.on_registered(now, Addressee::receiver(name), out);
+    }
+
+    /// Like [`Node::on_mailbox_opened`], for a function.
+    pub fn on_function_registered(&mut self, now: Instant, name: &str, out: &mut Outbox) {
+        self.on_registered(now, Addressee::function(name), out);
+    }
+
+    pub(super) fn on_registered(&mut self, now: Instant, name: Addressee, out: &mut Outbox) {
+        if self.is_starting() {
+            self.run_at(now, out, |parts, cx| {
+                parts.optional.processes(cx).early_mail.on_registered(name);
+            });
+        }
+    }
+
+    /// Offers a call frame to a node that is starting, for a driver with its own call table. Returns
+    /// the frame unless the node keeps it. The node replies to `ticket` at the place where the driver
+    /// must handle the request from [`Node::take_held_call`].
+    #[doc(hidden)]
+    pub fn hold_call(
+        &mut self,
+        now: Instant,
+        ticket: Ticket,
+        (route, frame): (CallRoute, Frame),
+        out: &mut Outbox,
+    ) -> Option<Frame> {
+        if !self.is_starting() {
+            return Some(frame);
+        }
+        let mut passed = None;
+        self.run_at(now, out, |parts, cx| passed = parts.hold_call(cx, Some(ticket), route, frame));
+        passed
+    }
+
+    /// Takes the oldest released request: see [`Node::hold_call`].
+    #[doc(hidden)]
+    pub fn take_held_call(&mut self) -> Option<(CallRoute, Frame)> {
+        self.optional.get_mut()?.calls.released.pop_front()
+    }
+}
+
+impl Parts<'_> {
+    pub(super) fn finish_startup(&mut self, cx: &mut Context<'_>) {
+        if cx.config.processes.hold_until_started {
+            self.optional.processes(cx).early_mail.finish_startup();
+            self.handle_released(cx);
+        }
+    }
+
+    /// Delivers a peer's plain message, unless it must wait for its name.
+    #[inline]
+    pub(super) fn deliver_or_hold(&mut self, cx: &mut Context<'_>, message: Delivery) {
+        if !cx.config.processes.hold_until_started {
+            return cx.act(Action::Deliver(message));
+        }
+        if let Some(Early::Message(message)) =
+            self.optional.processes(cx).hold(cx, Early::Message(message))
+        {
+            cx.act(Action::Deliver(message));
+        }
+    }
+
+    /// Holds the plain message that the relay has delivered with its last action, if that is at
+    /// `first_action` or later.
+    pub(super) fn hold_relayed(&mut self, cx: &mut Context<'_>, first_action: usize) {
+        let is_new = cx.actions.len() > first_action;
+        if let Some(Action::Deliver(message)) =
+            cx.actions.pop_if(|last| is_new && matches!(last, Action::Deliver(_)))
+        {
+            self.deliver_or_hold(cx, message);
+        }
+    }
+
+    /// Holds a request that must wait for its name, or drops the held one that a frame withdraws.
+    /// Returns any other frame.
+    pub(super) fn hold_call(
+        &mut self,
+        cx: &Context<'_>,
+        ticket: Option<Ticket>,
+        CallRoute { peer, connection }: CallRoute,
+        frame: Frame,
+    ) -> Option<Frame> {
+        let processes = self.optional.processes(cx);
+        match frame {
+            Frame::Request { header, payload } => {
+                let arrived_at = cx.now;
+                let request =
+                    EarlyRequest { peer, connection, header, payload, arrived_at, ticket };
+                let Early::Request(passed) = processes.hold(cx, Early::Request(request))? else {
+                    return None;
+                };
+                Some(Frame::Request { header: passed.header, payload: passed.payload })
+            }
+            Frame::Signal(ref signal) => {
+                let is_withdrawn = matches!(**signal, ProcessMessage::Abandon { request, .. }
+                    if processes.early_mail.cancel(Cancelable::request(peer, request)));
+                (!is_withdrawn).then_some(frame)
+            }
+            _ => Some(frame),
+        }
+    }
+
+    /// Handles the mail that no longer waits, as if it had just arrived.
+    pub(super) fn handle_released(&mut self, cx: &mut Context<'_>) {
+        while let Some(parts) = self.optional.get_mut()
+            && let Some(item) = parts.processes.early_mail.next_released()
+        {
+            match item {
+                Early::Message(message) => cx.act(Action::Deliver(message)),
+                Early::Signal(from, signal) => {
+                    parts.processes.handle(cx, &mut self.transport, from, signal);
+                }
+                Early::Request(request) => self.serve_released(cx, request),
+            }
+            self.propagate_changes(cx);
+        }
+    }
+
+    fn serve_released(&mut self, cx: &mut Context<'_>, request: EarlyRequest) {
+        let EarlyRequest { peer, connection, mut header, payload, arrived_at, ticket } = request;
+        // The caller already has its error if the request has expired or its lane has closed.
+        let has_time_left = header.shorten_timeout(cx.now.since(arrived_at));
+        if !has_time_left || self.transport.connections.peer_of(connection) != Some(peer) {
+            return;
+        }
+
+        let route = CallRoute { peer, connection };
+        match ticket {
+            None => self.calls(cx, |calls| calls.on_request(route, *header, payload)),
+            Some(ticket) => {
+                let released = &mut self.optional.get_or_create(cx).calls.released;
+                released.push_back((route, Frame::Request { header, payload }));
+                cx.reply(ticket, Ok(Answer::Done));
+            }
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Tells the core of a starting node what only the driver knows: the names of mailboxes and
+//! functions, and the end of the startup.
+
+use std::sync::atomic::Ordering;
+
+use partisan_proto::{Instant, Node, Outbox};
+
+use super::Driver;
+use super::event_loop::EventLoop;
+use super::messaging::mailbox::Mailbox;
+use super::rpc::functions::Function;
+use crate::types::error::NodeError;
+
+impl Driver {
+    /// Whether frames for names must go through the event loop, because the core may hold them.
+    #[inline]
+    pub(crate) fn is_starting(&self) -> bool {
+        self.is_starting.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn add_function(&self, name: &str, function: Function) -> Result<(), NodeError> {
+        self.functions.add(name, function)?;
+        self.on_registered(name, Node::on_function_registered);
+        Ok(())
+    }
+
+    pub(crate) fn add_mailbox(&self, name: &str) -> Result<Mailbox, NodeError> {
+        let mailbox = self.mailboxes.register(name)?;
+        self.on_registered(name, Node::on_mailbox_opened);
+        Ok(mailbox)
+    }
+
+    fn on_registered(&self, name: &str, tell_core: fn(&mut Node, Instant, &str, &mut Outbox)) {
+        if self.is_starting() {
+            let name = name.to_owned();
+            self.operations.run(move |it| {
+                tell_core(&mut it.core, it.now, &name, &mut it.out);
+                it.perform_all();
+            });
+        }
+    }
+
+    pub(crate) fn finish_startup(&self) {
+        if self.is_starting() {
+            self.operations.run(EventLoop::finish_startup);
+        }
+    }
+}
+
+impl EventLoop {
+    /// Delivers all held mail, and only then opens the fast path, which would overtake it.
+    pub(crate) fn finish_startup(&mut self) {
+        if self.driver.is_starting() {
+            self.core.finish_startup(self.now, &mut self.out);
+            self.perform_all();
+            self.driver.is_starting.store(false, Ordering::Release);
+        }
+    }
+}

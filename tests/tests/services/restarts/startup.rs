@@ -1,0 +1,202 @@
+//! A node that holds the mail for its names until it has registered them.
+
+use futures_util::future::join_all;
+use partisan_proto::driver::mailbox::Load;
+use partisan_proto::endpoint::Network;
+use partisan_proto::interface::{Server, SpawnOptions};
+use partisan_proto::processes::{ActorContext, Input as ActorInput};
+use partisan_proto::wire::Destination;
+use partisan_proto::{ChannelId, Contact, Send, Signal};
+use partisan_sim::services::Sweep;
+use partisan_sim::tier;
+use partisan_tests::tcp_config;
+use partisan_tokio::behaviour::{AsyncServerProcess, ServerRef, StartOptions};
+use partisan_tokio::{
+    CallError, Config, Failure, LocalCluster, Node, NodeId, SendOptions, Service, ServiceOptions,
+    Settings,
+};
+
+use super::{Runs, Worker, with_both_options, worker_name};
+use crate::support::managers::{MANAGERS, Manager};
+use crate::support::{MILLISECOND, MINUTE, Outcome, SECOND, cluster_with, id, ms, name, pass};
+
+async fn start_worker(node: &Node, runs: &Runs) -> Outcome {
+    let worker = AsyncServerProcess::of_async(Worker(runs.clone(), ms(0)));
+    node.start_server_with(StartOptions::default().name(worker_name()), worker).await?;
+    Ok(())
+}
+
+/// Alternates casts and calls on one lane, without waiting for the replies in between.
+async fn cast_and_call(caller: &Node, callee: NodeId, count: u32) -> Outcome {
+    let worker = caller.server::<Worker>((callee, worker_name()));
+    let pair = async |number| {
+        pass(MILLISECOND * number).await;
+        worker.cast(&(2 * number)).await;
+        worker.call_with(&(2 * number + 1), MINUTE).await
+    };
+    join_all((0..count).map(pair)).await.into_iter().try_for_each(|result| Ok(result?))
+}
+
+/// Machine 0 starts its server after 10 s, and runs its service after 15 s.
+async fn slow_service(manager: Manager, number: usize, settings: Settings, runs: Runs) -> Outcome {
+    let roster = true;
+    let text = manager.settings(number, roster);
+    let text = format!("config.processes.hold_until_started = true\n{text}");
+    let service = Service::start(ServiceOptions::from(settings).toml(text)).await?;
+    if number == 0 {
+        pass(10 * SECOND).await;
+        start_worker(service.node(), &runs).await?;
+        pass(5 * SECOND).await;
+    }
+    service.run().await;
+    Ok(())
+}
+
+#[test]
+fn a_service_loses_no_early_call_or_cast_under_any_overlay() {
+    for manager in MANAGERS {
+        Sweep::new(0..tier::pick(1, 4)).once().run(async |simulation| -> Outcome {
+            let latency = if simulation.seed() % 2 == 0 { ms(50) } else { MILLISECOND };
+            _ = simulation.network().clone().latency(latency, latency);
+            let runs = Runs::default();
+            for number in 0..3 {
+                let runs = runs.clone();
+                let program = move |settings| slow_service(manager, number, settings, runs.clone());
+                simulation.start(name(number).as_str(), program);
+            }
+
+            // The server is registered in the middle of the calls, and the other name never.
+            pass(10 * SECOND - ms(100)).await;
+            let caller = simulation.network().node(id(2)).ok_or("the caller is not running")?;
+            let unknown = caller.rpc::<_, ()>(id(0), "unknown", &(), MINUTE);
+            let (sent, unknown) = tokio::join!(cast_and_call(&caller, id(0), 100), unknown);
+            sent?;
+            assert_eq!(runs.list(), Vec::from_iter(0..200), "{manager:?}");
+            assert_eq!(unknown.unwrap_err().failure(), Some(&Failure::NoFunction));
+            assert!(simulation.elapsed() >= 15 * SECOND);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_held_call_keeps_its_deadline() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let cluster = cluster_with(&simulation, 2, with_both_options(Config::default())).await?;
+        let starting = cluster.node(1).clone();
+        let call = |timeout| cluster.node(0).rpc::<_, u64>(starting.id(), "left", &(), timeout);
+        let register = async {
+            pass(3 * SECOND).await;
+            let node = starting.clone();
+            starting.register_function("left", move |(): ()| {
+                let node = node.clone();
+                async move { node.time_left().map(|left| left.as_millis() as u64).ok_or(()) }
+            })
+        };
+
+        let (short, long, registered) = tokio::join!(call(SECOND), call(5 * SECOND), register);
+        registered?;
+        assert_eq!(short, Err(CallError::Timeout.into()));
+        assert!((1_900..2_100).contains(&long?));
+        assert_eq!(starting.counters().protocol.calls.served, 1);
+        starting.shutdown().await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_shutdown_answers_the_held_calls() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let cluster = cluster_with(&simulation, 2, with_both_options(Config::default())).await?;
+        let worker = cluster.node(0).server::<Worker>((cluster.node(1).id(), worker_name()));
+        let stop = async {
+            pass(SECOND).await;
+            cluster.node(1).shutdown().await;
+        };
+        let (result, ()) = tokio::join!(worker.call_with(&1, MINUTE), stop);
+        assert_eq!(result.unwrap_err().failure(), Some(&Failure::NoProcess));
+        Ok(())
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn over_tcp_no_message_overtakes_those_that_were_held() {
+    const COUNT: u32 = 5_000;
+    let config = tcp_config(with_both_options(Config::default()));
+    let cluster = LocalCluster::builder(2).config(config).start().await.unwrap();
+    cluster.join_all(MINUTE).await.unwrap();
+    let sender = cluster.node(0);
+    let starting = cluster.node(1);
+
+    let options = SendOptions::default().destination("late mailbox").unwrap();
+    let mut mailbox = None;
+    for number in 0..COUNT {
+        sender.send(starting.id(), &number, &options).await.unwrap();
+        match number {
+            // The reply proves that the earlier messages have arrived.
+            1_000 => _ = sender.processes_on(starting.id(), MINUTE).await.unwrap(),
+            2_000 => mailbox = Some(starting.register("late mailbox").unwrap()),
+            3_000 => starting.finish_startup(),
+            _ => {}
+        }
+    }
+
+    let mut mailbox = mailbox.unwrap();
+    for number in 0..COUNT {
+        assert_eq!(mailbox.recv().await.unwrap().decode(), Ok(number));
+    }
+}
+
+#[test]
+fn an_endpoint_holds_mail_for_its_processes_mailboxes_and_functions() {
+    let mut network = Network::default();
+    for _ in 0..2 {
+        network.start(|options| options.config = with_both_options(Config::default())).unwrap();
+    }
+    let now = network.now();
+    network[0].join(now, Contact::at(Network::address(1))).unwrap();
+    let caller = network[0].attach(now, SpawnOptions::default()).unwrap();
+    network.run_for(SECOND);
+
+    let now = network.now();
+    let starting = network[1].id();
+    let mailbox = Destination::name("mailbox").unwrap();
+    let destination = mailbox.clone();
+    let channel = ChannelId::DEFAULT;
+    let payload = "early".into();
+    let send = Send { to: starting, channel, key: None, destination, relay: false, payload };
+    network[0].send(now, send).unwrap();
+    let calls = |cx: &mut ActorContext<'_>| {
+        ServerRef::<Worker>::named(starting, worker_name()).call(cx, &7, None).unwrap();
+        for function in ["echo", "unknown"] {
+            let server = Server::Function(starting, function.parse().unwrap());
+            cx.call(server, "echo".into(), None);
+        }
+    };
+    network[0].act(now, caller, calls).unwrap();
+    let next_answer = |network: &mut Network| {
+        network.run_for(SECOND);
+        network[0].receive(caller).map(|input| match input {
+            ActorInput::Signal(Signal::Answer { result, .. }) => result.map(drop),
+            other => panic!("{other:?}"),
+        })
+    };
+    assert_eq!(next_answer(&mut network), None);
+
+    network[1].open_mailbox(&mailbox, Load::MAILBOX).unwrap();
+    network[1].register_function("echo".parse().unwrap(), Ok).unwrap();
+    assert_eq!(next_answer(&mut network), Some(Ok(())));
+    assert_eq!(network[1].recv(&mailbox).unwrap().payload, "early");
+
+    let now = network.now();
+    let runs = Runs::default();
+    let options = SpawnOptions { name: Some(worker_name()), ..SpawnOptions::default() };
+    network[1]
+        .spawn(now, AsyncServerProcess::of_async(Worker(runs.clone(), ms(0))), options)
+        .unwrap();
+    assert_eq!((next_answer(&mut network), runs.list()), (Some(Ok(())), vec![7]));
+
+    let now = network.now();
+    network[1].finish_startup(now);
+    assert_eq!(next_answer(&mut network), Some(Err(CallError::Failed(Failure::NoFunction))));
+}
