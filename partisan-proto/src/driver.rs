@@ -151,6 +151,8 @@ pub mod services {
         groups::{OFFER_PATIENCE, Recipient},
         leases::Clocks,
     };
+    #[doc(hidden)]
+    pub use crate::services::client::any_call::AnyCall;
     #[cfg_attr(not(api_check), doc(hidden))]
     pub use crate::{
         processes::{

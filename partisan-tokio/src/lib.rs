@@ -64,6 +64,7 @@
 //! | publish to subscribers anywhere | [`Topic`] |
 //! | list all live nodes | [`Node::roster`] |
 //! | track presence | [`Group`] |
+//! | call any worker of a pool, with failover | [`Group::any`] |
 //! | take a distributed lock or elect a leader | [`leases`] |
 //! | evolve message types across versions | [`self_describing!`] |
 //! | send or call in another way | [ways to send](Node#choose-a-way-to-send), [ways to call](Node#choose-a-way-to-call); [`messaging`], [`calls`] |
@@ -126,7 +127,7 @@ pub mod manual {
 pub use api::Node;
 pub use api::calls::CallOptions;
 pub use api::events::NodeEvent;
-pub use api::groups::{Group, GroupError, MemberChanges};
+pub use api::groups::{AnyMember, Group, GroupError, MemberChanges};
 pub use api::keyed::Keyed;
 pub use api::pubsub::PubSub;
 pub use api::sending::SendOptions;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::handles::{Cleanup, Handles, Listener, Outcome, RequestHandle};
 use super::{Endpoint, EndpointEvent};
-use crate::interface::{Server, Signal, SpawnOptions};
+use crate::interface::{Lane, Server, Signal, SpawnOptions};
 use crate::node::built_in;
 use crate::processes::{ActorContext, Input};
 use crate::services::client::{Downs, Request, ServiceError, Source, check_fan_out};
@@ -46,6 +46,14 @@ struct OpenRequest {
     keyed: Option<(ProcessId, Attempt)>,
 }
 
+/// One call of a request.
+struct NextCall {
+    server: Target,
+    payload: Bytes,
+    timeout: Duration,
+    lane: Lane,
+}
+
 impl Requests {
     /// The earliest deadline among the paused calls.
     pub(super) fn wake_at(&self) -> Option<Instant> {
@@ -60,7 +68,7 @@ impl Requests {
 
 /// A type-erased [`Request`].
 trait AnyRequest: fmt::Debug + Send {
-    fn write(&self, me: NodeId) -> Result<(Target, Bytes, Duration), ServiceError>;
+    fn write(&mut self, now: Instant, me: NodeId) -> Result<NextCall, ServiceError>;
 
     fn trace(&self) -> Option<TraceParent>;
 
@@ -68,8 +76,10 @@ trait AnyRequest: fmt::Debug + Send {
 }
 
 impl<T: Send + 'static> AnyRequest for Request<T> {
-    fn write(&self, me: NodeId) -> Result<(Target, Bytes, Duration), ServiceError> {
-        Self::write(self, me)
+    fn write(&mut self, now: Instant, me: NodeId) -> Result<NextCall, ServiceError> {
+        self.set_time(now);
+        let (server, payload, timeout) = Self::write(self, me)?;
+        Ok(NextCall { server, payload, timeout, lane: self.lane() })
     }
 
     fn trace(&self) -> Option<TraceParent> {
@@ -87,8 +97,8 @@ impl Endpoint {
     /// Makes a request about a group, a topic, a lease or a keyed server. Each request has exactly
     /// one outcome, which [`EndpointEvent::Outcome`] announces.
     ///
-    /// Each server receives requests in FIFO order. The one exception is that calls to a keyed
-    /// server may be reordered while it stops or moves to another node.
+    /// Each server receives requests in FIFO order. But calls to a keyed server may be reordered
+    /// while it stops or moves to another node, and calls to any member of a group have no order.
     ///
     /// ```
     /// use partisan_proto::endpoint::Network;
@@ -273,18 +283,18 @@ impl Endpoint {
     }
 
     /// Makes the next call of a request. One for a keyed server may bypass its router.
-    fn call(&mut self, ticket: Ticket, request: Box<dyn AnyRequest>) {
-        let (server, payload, timeout) = match request.write(self.id()) {
+    fn call(&mut self, ticket: Ticket, mut request: Box<dyn AnyRequest>) {
+        let call = match request.write(self.now, self.id()) {
             Ok(call) => call,
             Err(error) => return self.on_outcome(ticket, Err(error)),
         };
 
         // Once a router has exited, its location cache is stale and must not be used.
-        let keyed = match server {
+        let keyed = match call.server {
             Target::Process(router) if !self.is_down(router) => {
                 let calls = self.requests.keyed.get_mut(&router);
                 calls.and_then(|calls| {
-                    Some((router, calls.begin(self.now, self.node.routes(), &payload)?))
+                    Some((router, calls.begin(self.now, self.node.routes(), &call.payload)?))
                 })
             }
             _ => None,
@@ -292,9 +302,7 @@ impl Endpoint {
 
         match keyed {
             Some((router, attempt)) => self.call_key(ticket, request, router, attempt),
-            None => {
-                self.send_call(OpenRequest { ticket, request, keyed }, server, payload, timeout)
-            }
+            None => self.send_call(OpenRequest { ticket, request, keyed }, call),
         }
     }
 
@@ -310,7 +318,8 @@ impl Endpoint {
         let open = OpenRequest { ticket, request, keyed: Some((router, attempt)) };
         match call {
             Some((server, payload, timeout)) => {
-                self.send_call(open, server.into(), payload, timeout)
+                let lane = Lane::default();
+                self.send_call(open, NextCall { server: server.into(), payload, timeout, lane })
             }
             // The call must wait, because it could overtake an earlier one.
             None => self.requests.paused.push(open),
@@ -341,10 +350,10 @@ impl Endpoint {
 
     /// Makes one call for a request, and keeps the request open until the answer. If the call
     /// cannot be made, the request fails.
-    fn send_call(&mut self, open: OpenRequest, server: Target, payload: Bytes, timeout: Duration) {
+    fn send_call(&mut self, open: OpenRequest, call: NextCall) {
         let number = self.act_as_caller(|cx| {
             cx.set_trace(open.request.trace());
-            cx.call(Server::Process(server), payload, Some(timeout))
+            cx.call_on(Server::Process(call.server), call.payload, Some(call.timeout), call.lane)
         });
         match number {
             Ok(number) => _ = self.requests.open.insert(number, open),

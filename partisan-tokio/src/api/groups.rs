@@ -1,5 +1,6 @@
 //! Cluster-wide process groups and names.
 
+mod any_member;
 mod sending;
 mod shared_list;
 
@@ -33,6 +34,8 @@ use crate::types::sync::Mutex;
 use crate::{
     Node, Process, RequestError, SendError, ServerStartError, SpawnOptions, StartOptions, View,
 };
+
+pub use any_member::AnyMember;
 
 /// [`Group::follow`] rate-limits its updates for a group with more members than this.
 const LARGE_GROUP: usize = 1 << 10;
@@ -325,7 +328,10 @@ impl Group {
     }
 
     /// Picks a member in round-robin order, preferring local ones. It never returns a process for
-    /// which a local process has received a `Down` from a monitor by process identifier.
+    /// which a local process has received a `Down` from a monitor by process identifier. It picks a
+    /// member on a node whose session has ended only if there is no other.
+    ///
+    /// To call a member, prefer [`Group::any`], which also fails over.
     ///
     /// # Errors
     /// [`GroupError::Request`].

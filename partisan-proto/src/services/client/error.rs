@@ -1,5 +1,7 @@
 //! The errors of requests to groups, topics, leases and keyed servers.
 
+use alloc::string::String;
+
 use crate::services::groups::{MAX_VALUE_BYTES, ValueError};
 use crate::services::keyed::KeyedError;
 use crate::services::topics::TopicRefusal;
@@ -15,7 +17,8 @@ pub enum ServiceError {
     /// The node is stopping, has no room for a process, or cannot use the channel.
     #[error(transparent)]
     Node(#[from] CommandError),
-    /// The server of this node did not answer.
+    /// The server of this node did not answer, or a call to [any member](super::AnyMember) of a group
+    /// has failed.
     #[error("the server does not answer: {0}")]
     Call(#[from] CallError),
     /// The message does not serialize.
@@ -64,4 +67,8 @@ pub enum ServiceError {
     /// The process has ended, or no longer holds its lease.
     #[error("{0:?} has ended or holds its lease no more; do no more work in its name")]
     Ended(ProcessId),
+    /// The method of a typed interface ran, but its return value is incompatible with the caller's
+    /// version of the interface.
+    #[error("the answer is of another type: {0}")]
+    IncompatibleReply(String),
 }

@@ -35,8 +35,8 @@ impl Group {
         Ok(Self { name: ProcessName::escape(name)?, channel: ChannelId::DEFAULT })
     }
 
-    /// Returns the same group, for [messages](crate::Endpoint::send_to_group) on another channel.
-    /// It must not be monotonic.
+    /// Returns the same group, for [messages](crate::Endpoint::send_to_group) and
+    /// [calls](Group::any) on another channel. It must not be monotonic.
     #[must_use]
     pub const fn on(mut self, channel: ChannelId) -> Self {
         self.channel = channel;
@@ -112,7 +112,9 @@ impl Group {
     }
 
     /// Picks the member after `last`, round-robin, and prefers local members. Skips members that
-    /// are known to be down.
+    /// are known to be down. Picks one on a node whose session has ended only if there is no other.
+    ///
+    /// To call a member, prefer [`Group::any`], which also fails over.
     #[doc(alias("round robin", "load balancing"))]
     pub fn pick(&self, last: Option<ProcessId>) -> Request<Option<ProcessId>> {
         of_members(MemberRequest::Pick(self.name.clone(), last), |_, reply| match reply {
@@ -180,13 +182,17 @@ impl From<MemberRequest> for Request<MemberReply> {
     }
 }
 
-/// Picks the member after `last`, round-robin, and prefers those on the node `me`.
+/// Picks the member after `last`, round-robin, and prefers those on the node `me`. Each comes with
+/// whether its node is suspected, which puts it last.
 pub(super) fn pick_among(
-    members: &[ProcessId],
+    members: &[(ProcessId, bool)],
     me: NodeId,
     last: Option<ProcessId>,
 ) -> Option<ProcessId> {
-    members.iter().copied().min_by_key(|it| (it.node != me, Some(*it) <= last, *it))
+    let rank = |&(member, is_suspected): &(ProcessId, bool)| {
+        (member.node != me, is_suspected, Some(member) <= last, member)
+    };
+    members.iter().copied().min_by_key(rank).map(|(member, _)| member)
 }
 
 /// Builds a request to the group server, whose reply `read` turns into the outcome.

@@ -8,6 +8,7 @@
 //! | handle | requests | events |
 //! |---|---|---|
 //! | [`Group`] | join, leave, members and their values | [`changes`](Group::changes), [`messages`](Group::messages) |
+//! | [`AnyMember`] | call any one member of a group | |
 //! | [`GlobalName`] | register, look up | |
 //! | [`Topic`] | publish | [`events`](Topic::events) |
 //! | [`Leases`], [`Lease`] | hold, release, get a fencing token | |
@@ -15,14 +16,17 @@
 //!
 //! # Protocol
 //!
-//! A request only calls a server on its own node, and has at most one call in flight.
+//! A request has at most one call in flight. Only that of an [`AnyMember`] calls other nodes.
 //!
-//! 1. The driver makes the call that [`Request::write`] returns.
+//! 1. The driver tells the request [the time](Request::set_time), and makes the call that
+//!    [`Request::write`] returns, on [its lane](Request::lane).
 //! 2. It passes the result to [`Request::on_answer`], which returns the outcome or asks for another
 //!    call.
 //! 3. If the request fails or is canceled, the driver sends its [`Request::withdrawal`], if it has
 //!    one. So a lease that is granted after its caller has gone does not stay held.
 
+pub(crate) mod any_call;
+mod any_member;
 mod downs;
 mod error;
 mod groups;
@@ -35,6 +39,7 @@ mod topics;
 #[cfg(all(feature = "cbor", feature = "std"))]
 mod typed;
 
+pub use any_member::AnyMember;
 pub use error::ServiceError;
 pub use groups::{GlobalName, Group};
 pub use keyed::Keyed;
@@ -47,6 +52,7 @@ pub use topics::Topic;
 #[doc(hidden)]
 pub use downs::Downs;
 
+use self::any_call::AnyCall;
 use crate::types::{ChannelId, Channels, CommandError};
 
 /// Checks that a channel can carry the messages of groups and topics; for drivers.

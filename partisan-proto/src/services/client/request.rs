@@ -1,12 +1,14 @@
 //! A sans-IO request to a local service: it encodes the calls to make, and decodes their answers.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
 
 use super::groups::pick_among;
-use super::{Lease, ServiceError};
+use super::{AnyCall, Lease, ServiceError};
+use crate::interface::Lane;
 use crate::processes::behaviour::{Protocol, ServerRef};
 use crate::services::groups::{
     GroupCall, GroupReply, GroupServer, MemberProtocol, MemberReply, MemberRequest, RosterCall,
@@ -17,15 +19,15 @@ use crate::services::leases::{HolderCall, LeaseCall, LeaseReply, LeaseServer};
 use crate::services::startup::Service;
 use crate::services::topics::{TopicCall, TopicReply, TopicServer};
 use crate::types::{
-    CallError, ChannelId, Duration, Failure, NodeId, ProcessId, ProcessName, Target, TraceParent,
-    read_whole,
+    CallError, ChannelId, Duration, Failure, Instant, NodeId, ProcessId, ProcessName, Target,
+    TraceParent, read_whole,
 };
 
 /// The timeout of a request that its server answers at once.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A request to a server of the library on the same node. Its outcome is a `T` or a
-/// [`ServiceError`].
+/// A request to a server of the library on the same node, or to any member of a group. Its outcome
+/// is a `T` or a [`ServiceError`].
 ///
 /// Give it to [`Endpoint::request`](crate::Endpoint::request). The methods are for other drivers.
 #[must_use = "a request does nothing until a driver makes it"]
@@ -44,7 +46,7 @@ pub(super) type Read<T> = fn(&Call, Reply) -> Option<Result<T, ServiceError>>;
 /// The requesting node, and a predicate for the processes that it knows to be [down](super::Downs).
 type Asker<'a> = (NodeId, &'a dyn Fn(ProcessId) -> bool);
 
-/// One call to a local server, before it is encoded.
+/// The next call of a request, before it is encoded.
 #[derive(Debug)]
 pub(super) enum Call {
     Group(GroupCall),
@@ -63,6 +65,7 @@ pub(super) enum Call {
     Fence(ProcessName, ProcessId),
     /// An encoded call to this router.
     Keyed(ProcessId, Bytes),
+    Any(Box<AnyCall>),
 }
 
 /// The answer to a [`Call`].
@@ -76,6 +79,7 @@ pub(super) enum Reply {
     /// The fencing token, or `None` if none could be obtained.
     Fence(Option<u64>),
     Keyed(Bytes),
+    Any(Bytes),
 }
 
 impl<T> Request<T> {
@@ -93,13 +97,26 @@ impl<T> Request<T> {
         self
     }
 
+    /// Tells the request the current time, so that the calls to several members of a group share one
+    /// timeout. Call this before each [`Request::write`].
+    pub fn set_time(&mut self, now: Instant) {
+        if let Ok(Call::Any(call)) = &mut self.call {
+            call.set_time(now);
+        }
+    }
+
+    /// The lane of the call that [`Request::write`] returns.
+    #[must_use]
+    pub fn lane(&self) -> Lane {
+        if let Ok(Call::Any(call)) = &self.call { call.lane() } else { Lane::default() }
+    }
+
     /// Returns the call that the node `me` must make next: its server, its payload and its timeout.
     ///
     /// # Errors
     /// The outcome, if the request cannot be made.
     pub fn write(&self, me: NodeId) -> Result<(Target, Bytes, Duration), ServiceError> {
-        let (server, payload) = self.call.as_ref().map_err(Clone::clone)?.write(me);
-        Ok((server, payload.map_err(ServiceError::Encode)?, self.timeout))
+        self.call.as_ref().map_err(Clone::clone)?.write(me, self.timeout)
     }
 
     /// Handles the answer to the last call. Returns the outcome, or `None` if another call follows.
@@ -108,8 +125,8 @@ impl<T> Request<T> {
         answer: Result<Bytes, CallError>,
         asker: Asker<'_>,
     ) -> Option<Result<T, ServiceError>> {
-        let reply = match &self.call {
-            Ok(call) => call.read(answer),
+        let reply = match &mut self.call {
+            Ok(call) => call.read(answer).transpose()?,
             Err(error) => Err(error.clone()),
         };
         match reply {
@@ -136,7 +153,10 @@ impl<T> Request<T> {
                 _ if server.is_fetching() => return None,
                 Call::Member(request) => Reply::Member(server.read(request)?),
                 Call::Group(GroupCall::Groups) => Reply::Group(GroupReply::Groups(server.groups())),
-                Call::Group(GroupCall::Processes(group)) | Call::PickAmong(group, _) => {
+                Call::PickAmong(group, _) => {
+                    Reply::Member(server.read(&MemberRequest::Candidates(group.clone()))?)
+                }
+                Call::Group(GroupCall::Processes(group)) => {
                     Reply::Group(GroupReply::Processes(server.processes(group)))
                 }
                 _ => return None,
@@ -159,9 +179,13 @@ impl<T> Request<T> {
     /// they need options.
     pub(crate) const fn services(&self) -> &'static [Service] {
         match self.call {
-            Ok(Call::Group(_) | Call::Member(_) | Call::BeforeRegister(..) | Call::Roster(_)) => {
-                &[Service::Groups]
-            }
+            Ok(
+                Call::Group(_)
+                | Call::Member(_)
+                | Call::BeforeRegister(..)
+                | Call::Roster(_)
+                | Call::Any(_),
+            ) => &[Service::Groups],
             Ok(Call::Topic(..)) => &[Service::Groups, Service::Topics],
             _ => &[],
         }
@@ -198,8 +222,8 @@ impl<T> Request<T> {
                 *call = Call::PickAmong(group.clone(), *last);
                 return None;
             }
-            (Call::PickAmong(_, last), Reply::Group(GroupReply::Processes(mut members))) => {
-                members.retain(|member| !is_down(*member));
+            (Call::PickAmong(_, last), Reply::Member(MemberReply::Candidates(mut members))) => {
+                members.retain(|(member, _)| !is_down(*member));
                 Reply::Member(MemberReply::Picked(pick_among(&members, me, *last)))
             }
             // The lookup was answered, so the server is ready and will not defer the registration.
@@ -222,8 +246,12 @@ impl<T> Request<T> {
 }
 
 impl Call {
-    /// Returns the server on the node `me` that takes this call, and the encoded call.
-    fn write(&self, me: NodeId) -> (Target, Result<Bytes, postcard::Error>) {
+    /// Returns the server on the node `me` that takes this call, the encoded call, and its timeout.
+    fn write(
+        &self,
+        me: NodeId,
+        timeout: Duration,
+    ) -> Result<(Target, Bytes, Duration), ServiceError> {
         fn to<P: Protocol>(
             server: &ServerRef<P>,
             call: &P::Call,
@@ -231,12 +259,13 @@ impl Call {
             (server.target().clone(), ServerRef::<P>::write_call(call))
         }
         let groups = |call| to(&GroupServer::on(me), call);
-        match self {
+        let members = |request: MemberRequest| {
+            to::<MemberProtocol>(&GroupServer::members_on(me), &request.into())
+        };
+        let (server, payload) = match self {
             Self::Group(call) => groups(call),
-            Self::Member(request) => {
-                to::<MemberProtocol>(&GroupServer::members_on(me), &request.clone().into())
-            }
-            Self::PickAmong(group, _) => groups(&GroupCall::Processes(group.clone())),
+            Self::Member(request) => members(request.clone()),
+            Self::PickAmong(group, _) => members(MemberRequest::Candidates(group.clone())),
             Self::BeforeRegister(name, _) => groups(&GroupCall::Whereis(name.clone())),
             Self::Roster(call) => (GroupServer::on(me).target().clone(), call.write()),
             Self::Topic(call, _) => to(&TopicServer::on(me), call),
@@ -244,29 +273,25 @@ impl Call {
             Self::Hold(lease) => HolderCall::Hold(lease.bid.clone()).write(me),
             Self::Fence(name, holder) => HolderCall::Fence(name.clone(), *holder).write(me),
             Self::Keyed(router, call) => ((*router).into(), Ok(call.clone())),
-        }
+            Self::Any(call) => return Ok(call.write(me)?),
+        };
+        Ok((server, payload.map_err(ServiceError::Encode)?, timeout))
     }
 
     /// Decodes the answer by the protocol of the server that was called. A failed call for a
-    /// fencing token counts as a refusal.
-    fn read(&self, answer: Result<Bytes, CallError>) -> Result<Reply, ServiceError> {
-        let answer = match (self, answer) {
-            (Self::Keyed(..), answer) => answer.map_err(KeyedError::of_router)?,
-            (Self::Fence(..), Err(_)) => return Ok(Reply::Fence(None)),
-            (_, answer) => answer?,
+    /// fencing token counts as a refusal. Returns `None` if a call to any member continues.
+    fn read(&mut self, answer: Result<Bytes, CallError>) -> Result<Option<Reply>, ServiceError> {
+        let reply = match self {
+            Self::Group(_) | Self::BeforeRegister(..) => read_whole(&answer?).map(Reply::Group),
+            Self::Member(_) | Self::PickAmong(..) => read_whole(&answer?).map(Reply::Member),
+            Self::Roster(_) => read_whole(&answer?).map(Reply::Roster),
+            Self::Topic(..) => read_whole(&answer?).map(Reply::Topic),
+            Self::Lease(_) | Self::Hold(_) => read_whole(&answer?).map(Reply::Lease),
+            Self::Fence(..) => answer.map_or(Ok(None), |it| read_whole(&it)).map(Reply::Fence),
+            Self::Keyed(..) => Ok(Reply::Keyed(answer.map_err(KeyedError::of_router)?)),
+            Self::Any(call) => return Ok(call.on_answer(answer).transpose()?.map(Reply::Any)),
         };
-        match self {
-            Self::Group(_) | Self::PickAmong(..) | Self::BeforeRegister(..) => {
-                read_whole(&answer).map(Reply::Group)
-            }
-            Self::Member(_) => read_whole(&answer).map(Reply::Member),
-            Self::Roster(_) => read_whole(&answer).map(Reply::Roster),
-            Self::Topic(..) => read_whole(&answer).map(Reply::Topic),
-            Self::Lease(_) | Self::Hold(_) => read_whole(&answer).map(Reply::Lease),
-            Self::Fence(..) => read_whole(&answer).map(Reply::Fence),
-            Self::Keyed(..) => Ok(Reply::Keyed(answer)),
-        }
-        .map_err(ServiceError::Decode)
+        reply.map(Some).map_err(ServiceError::Decode)
     }
 
     /// The error that a reply stands for.

@@ -1,6 +1,6 @@
-//! Turns the methods of a typed client into requests to keyed servers.
+//! Turns the methods of a typed client into requests to keyed servers or a group's members.
 
-use super::{Keyed, Request};
+use super::{AnyMember, Keyed, Request, ServiceError};
 use crate::processes::behaviour::Protocol;
 use crate::processes::behaviour::methods::{Interface, Method, Transport};
 use crate::services::keyed::{KeyedError, KeyedProtocol};
@@ -29,6 +29,29 @@ impl<I: Interface, P: Protocol<Call = I, Reply = I::Reply>> Transport for (Keyed
             let reply = Keyed::<P>::read(reply)?;
             let output = reply.and_then(|reply| M::output(reply).map_err(KeyedError::Decode));
             Some(output.map_err(Into::into))
+        })
+    }
+}
+
+impl<P: Protocol> AnyMember<P> {
+    /// Returns a client with the [methods](crate::processes::behaviour::methods) of the members. Each makes a
+    /// [`Request`], as in `endpoint.request(now, pool.client().double(21))`.
+    pub fn client(&self) -> <P::Call as Interface>::Client<&Self>
+    where
+        P::Call: Interface,
+    {
+        P::Call::client(self)
+    }
+}
+
+impl<I: Interface, P: Protocol<Call = I, Reply = I::Reply>> Transport for &AnyMember<P> {
+    type Call = I;
+    type Output<R> = Request<R>;
+
+    fn invoke<M: Method<I>>(self, call: I, timeout: Option<Duration>) -> Request<M::Output> {
+        self.request_as(&call, timeout, |_, reply| {
+            let reply = AnyMember::<P>::read(reply)?;
+            Some(reply.and_then(|reply| M::output(reply).map_err(ServiceError::IncompatibleReply)))
         })
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{GROUP_NAMES, GroupCounts, Recipient};
+use super::{Choice, GROUP_NAMES, GroupCounts, Recipient};
 use crate::interface::marked::Mark;
 use crate::processes::behaviour::{Never, Protocol};
 use crate::types::{Bounded, NodeId, NotWritten, ProcessId, ProcessName, read_whole, write_whole};
@@ -62,7 +62,8 @@ pub enum MemberRequest {
     Unfollow(ProcessName, ProcessId),
     /// Get the number of members.
     Count(ProcessName),
-    /// Get the member after this one, round-robin. Local members are preferred if there are any.
+    /// Get the member after this one, round-robin. Local members are preferred if there are any,
+    /// and then those on nodes that are not suspected.
     Pick(ProcessName, Option<ProcessId>),
     /// Get the value of a member.
     Value(ProcessName, ProcessId),
@@ -85,6 +86,13 @@ pub enum MemberRequest {
     },
     /// Check whether a process is a member. The reply is `Count(1)` or `Count(0)`.
     IsMember(ProcessName, ProcessId),
+    /// Get all members, to pick one of those that are not known to be down.
+    #[doc(hidden)]
+    Candidates(ProcessName),
+    /// Get the member that a call to any member tries next. The reply is `Picked`, and waits while
+    /// the group is empty.
+    #[doc(hidden)]
+    Choose(Choice),
 }
 
 impl MemberRequest {
@@ -102,8 +110,10 @@ impl MemberRequest {
             | Self::Recipients(group)
             | Self::Reachable { group, .. }
             | Self::IsMember(group, _)
+            | Self::Candidates(group)
             | Self::OfferRecipients(group) => *group = GROUP_NAMES.to_wire(group),
-            Self::Counts => {}
+            // A choice is escaped where it is made, because it may bypass the server's mailbox.
+            Self::Counts | Self::Choose(_) => {}
         }
         self
     }
@@ -140,6 +150,9 @@ pub enum MemberReply {
         /// The nodes that have members and were skipped because they may be dead.
         silent: Vec<NodeId>,
     },
+    /// The members, each with whether its node is suspected.
+    #[doc(hidden)]
+    Candidates(Vec<(ProcessId, bool)>),
 }
 
 /// The value of a member: at most [`MAX_VALUE`] bytes in the postcard format.

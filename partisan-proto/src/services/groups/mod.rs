@@ -165,6 +165,7 @@
 
 mod catch_up;
 mod change_log;
+mod choosing;
 mod digests;
 pub(super) mod directory;
 mod discovery;
@@ -191,6 +192,7 @@ mod values;
 mod watchers;
 
 pub use catch_up::{MAX_WAITING, NAME_PATIENCE};
+pub(super) use choosing::Choice;
 pub use members::{
     MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
     MemberRequest, Value, ValueError,

@@ -72,6 +72,11 @@ impl GroupServer {
         ((current.server, current.beat) == (before.server, before.beat)).then_some(*probe)
     }
 
+    /// Whether the session with a node has ended, and the node has not proved alive since.
+    pub(super) fn is_suspected(&self, node: NodeId) -> bool {
+        self.probe_of(node).is_some()
+    }
+
     /// Defers a request for a group's recipients until each suspected node has answered its probe
     /// or timed out.
     pub(super) fn await_probes(

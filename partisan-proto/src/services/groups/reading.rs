@@ -4,11 +4,12 @@
 //! behind a lock can answer them on the caller's thread. Each takes time linear in the size of its
 //! answer and logarithmic in the number of members.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::choosing::Cursors;
 use super::messages::{GroupDigest, offers_name};
 use super::probes::Probe;
-use super::records::Records;
 use super::{
     GROUP_NAMES, GroupCounts, GroupServer, MemberReply, MemberRequest, Place, Recipient,
     TOPIC_GROUP,
@@ -19,13 +20,22 @@ use crate::types::{NodeId, ProcessId, ProcessName};
 /// How many members each group has on each node, and its forwarders.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
-    /// For each group, the hash of its name and the number of members on each node.
-    by_group: OrderedMap<ProcessName, (GroupDigest, OrderedMap<NodeId, usize>)>,
+    by_group: OrderedMap<ProcessName, GroupEntry>,
     /// An index of the announced forwarders, so that sending to a group need not format their
     /// names.
     forwarders: OrderedMap<(GroupDigest, NodeId), ProcessId>,
     members: usize,
     local_members: usize,
+}
+
+/// What a server keeps for a group while it has members.
+#[derive(Debug)]
+struct GroupEntry {
+    digest: GroupDigest,
+    /// The number of members on each node.
+    nodes: OrderedMap<NodeId, usize>,
+    /// `None` until a call chooses a member. It is boxed because most groups are never called.
+    cursors: Option<Box<Cursors>>,
 }
 
 impl Sizes {
@@ -44,8 +54,12 @@ impl Sizes {
 
         let adjust =
             |size: &mut usize| *size = size.saturating_add_signed(if joined { 1 } else { -1 });
-        let new = || (GroupDigest::of(group), OrderedMap::new());
-        let (_, nodes) = self.by_group.entry(group.clone()).or_insert_with(new);
+        let new = || GroupEntry {
+            digest: GroupDigest::of(group),
+            nodes: OrderedMap::new(),
+            cursors: None,
+        };
+        let GroupEntry { nodes, .. } = self.by_group.entry(group.clone()).or_insert_with(new);
         let size = nodes.entry(node).or_default();
         adjust(size);
         if *size == 0 {
@@ -75,16 +89,21 @@ impl Sizes {
     /// Each group with the numbers of its members and of their nodes.
     pub(super) fn all(&self) -> impl Iterator<Item = (&str, usize, usize)> {
         let groups = self.by_group.iter();
-        groups.map(|(name, (_, nodes))| (name.as_str(), nodes.values().sum(), nodes.len()))
+        groups.map(|(name, it)| (name.as_str(), it.nodes.values().sum(), it.nodes.len()))
     }
 
     /// The nodes on which a group has members.
     pub(super) fn nodes(&self, group: &ProcessName) -> impl Iterator<Item = NodeId> {
-        self.by_group.get(group).into_iter().flat_map(|(_, nodes)| nodes.keys().copied())
+        self.by_group.get(group).into_iter().flat_map(|entry| entry.nodes.keys().copied())
+    }
+
+    /// Whose turn it is in a group. `None` if the group is empty.
+    pub(super) fn cursors(&mut self, group: &ProcessName) -> Option<&mut Cursors> {
+        Some(self.by_group.get_mut(group)?.cursors.get_or_insert_default())
     }
 
     fn count(&self, group: &ProcessName) -> usize {
-        self.by_group.get(group).map_or(0, |(_, nodes)| nodes.values().sum())
+        self.by_group.get(group).map_or(0, |entry| entry.nodes.values().sum())
     }
 }
 
@@ -127,8 +146,12 @@ impl GroupServer {
                 let joined = self.records.joined_at(Place::Group(group.clone()), *process);
                 MemberReply::Count(joined.is_some().into())
             }
+            MemberRequest::Candidates(group) => MemberReply::Candidates(self.candidates(group)),
             MemberRequest::Counts => MemberReply::Counts(self.counts()),
-            MemberRequest::Join(..) | MemberRequest::Follow(..) | MemberRequest::Unfollow(..) => {
+            MemberRequest::Join(..)
+            | MemberRequest::Follow(..)
+            | MemberRequest::Unfollow(..)
+            | MemberRequest::Choose(_) => {
                 return None;
             }
         })
@@ -161,27 +184,13 @@ impl GroupServer {
         groups
     }
 
-    /// Picks the member after `last`, round-robin. If the group has local members, it picks only
-    /// among them.
-    fn pick(&self, group: &ProcessName, last: Option<ProcessId>) -> Option<ProcessId> {
-        let place = Place::Group(group.clone());
-        let me = self.node?;
-        let first_here = self.records.on_node(&place, me).next();
-        let later = self.records.from(&place, last.unwrap_or(Records::FIRST));
-        let next = later.take(2).find(|process| Some(*process) != last);
-        match first_here {
-            Some(_) => next.filter(|process| process.node == me).or(first_here),
-            None => next.or_else(|| self.records.at(&place).next()),
-        }
-    }
-
     /// The recipients on the nodes that are not suspected of having died, and the nodes that were
     /// skipped.
     pub(super) fn reachable(&self, group: &ProcessName, is_offer: bool) -> MemberReply {
         let mut recipients = self.recipients(group, is_offer);
         let mut silent = Vec::new();
         recipients.retain(|Recipient { process, .. }| {
-            let is_suspected = self.probe_of(process.node).is_some();
+            let is_suspected = self.is_suspected(process.node);
             silent.extend(is_suspected.then_some(process.node));
             !is_suspected
         });
@@ -195,7 +204,9 @@ impl GroupServer {
             true => Some(self.records.announced(node, &offers_name(node))?.0),
             false => self.sizes.forwarders.get(&(digest, node)).copied(),
         };
-        let Some((digest, nodes)) = self.sizes.by_group.get(group) else { return Vec::new() };
+        let Some(GroupEntry { digest, nodes, .. }) = self.sizes.by_group.get(group) else {
+            return Vec::new();
+        };
         let place = Place::Group(group.clone());
         let mut recipients = Vec::with_capacity(nodes.len());
         for (&node, &members) in nodes {

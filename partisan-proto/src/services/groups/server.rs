@@ -11,6 +11,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::catch_up::CatchUp;
+use super::choosing::WaitingChoices;
 use super::digests::Digests;
 use super::directory::{Enlisted, read_enlistment};
 use super::discovery::Discovery;
@@ -94,6 +95,7 @@ pub struct GroupServer {
     pub(super) transfers: Transfers,
     pub(super) lost_peers: LostPeers,
     pub(super) first_reads: FirstReads,
+    pub(super) waiting_choices: WaitingChoices,
     enlisted: Enlisted,
     /// `None` unless the roster is on.
     pub(super) roster: Option<Box<Roster>>,
@@ -189,6 +191,7 @@ impl GroupServer {
             (None, MemberRequest::Reachable { group, is_offer }) => {
                 self.await_probes(cx, group, is_offer, caller);
             }
+            (None, MemberRequest::Choose(choice)) => self.on_choice(cx, choice, caller),
             (None, request) => {
                 let reply = self.serve_members(cx, request);
                 self.flush_changes(cx);
@@ -369,6 +372,9 @@ impl GroupServer {
         self.sizes.on_change(me, group, process.node, joined);
         self.followers.on_membership(&(group.clone(), process), joined);
         self.watchers.on_change(cx, group, process, joined);
+        if joined {
+            self.waiting_choices.on_join(group);
+        }
         if process.node == me {
             let members = self.records.on_node(&place, me);
             if let Some(ended) = self.forwarders.on_change(cx, group, process, joined, members) {
@@ -377,8 +383,10 @@ impl GroupServer {
         }
     }
 
-    /// Tells watchers and followers about changes. If they are many, it continues behind the next inputs.
+    /// Tells waiting calls, watchers and followers about changes. If the watchers and followers are many, it
+    /// continues behind the next inputs.
     pub(super) fn flush_changes(&mut self, cx: &mut ActorContext<'_>) {
+        self.resume_choices(cx);
         self.watchers.flush(cx);
         self.followers.flush(cx, &self.records, &self.values);
         if self.watchers.log.has_backlog() || self.followers.has_backlog() {

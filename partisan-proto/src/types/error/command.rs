@@ -210,6 +210,9 @@ pub enum CommandError {
         /// The maximum number of links. One between two local processes counts twice.
         limit: usize,
     },
+    /// A call to any member of this group has found none before its timeout.
+    #[error("no member of group `{0}` was found in time; join a server to it, or allow more time")]
+    NoMember(ProcessName),
 }
 
 impl CommandError {

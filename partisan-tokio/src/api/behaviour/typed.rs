@@ -1,4 +1,4 @@
-//! The transports that carry the calls of typed clients to keyed and named servers.
+//! The transports that carry the calls of typed clients to keyed servers, named servers and groups.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use partisan_proto::types::Failure;
 
 use super::ServerHandle;
 use crate::api::calls::{self, RequestError};
+use crate::api::groups::AnyMember;
 use crate::api::keyed::Keyed;
 
 /// The client of one keyed server with the protocol `P`, such as `KeyClient<DeviceProtocol>`: see
@@ -127,6 +128,29 @@ impl<'a, I: Interface, P: Protocol<Call = I, Reply = I::Reply>> Transport for &'
             let reply = self.call_method(&call, options, Some(method_of(&call))).await;
             let reply = reply.map_err(with_reason)?;
             M::output(reply).map_err(RequestError::IncompatibleReply)
+        })
+    }
+}
+
+impl<P: Protocol> AnyMember<P> {
+    /// Returns a client with the methods of the members' [`interface`](super::interface), as in
+    /// `pool.client().double(21).await`. Each method fails as [`AnyMember::call`] does.
+    pub fn client(&self) -> <P::Call as Interface>::Client<&Self>
+    where
+        P::Call: Interface,
+    {
+        P::Call::client(self)
+    }
+}
+
+impl<'a, I: Interface, P: Protocol<Call = I, Reply = I::Reply>> Transport for &'a AnyMember<P> {
+    type Call = I;
+    type Output<R> = BoxFuture<'a, Result<R, RequestError>>;
+
+    fn invoke<M: Method<I>>(self, call: I, timeout: Option<Duration>) -> Self::Output<M::Output> {
+        Box::pin(async move {
+            let reply = self.call_method(&call, timeout, Some(method_of(&call))).await;
+            M::output(reply.map_err(with_reason)?).map_err(RequestError::IncompatibleReply)
         })
     }
 }

@@ -1,0 +1,152 @@
+//! One call to any member of a group: its attempts, and its deadline.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::Group;
+use crate::interface::Lane;
+use crate::processes::behaviour::ServerRef;
+use crate::services::groups::{Choice, GroupServer, MemberProtocol, MemberReply, MemberRequest};
+use crate::types::{
+    CallError, ChannelId, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId,
+    Target, read_whole,
+};
+
+/// The state of a call that an [`AnyMember`](super::AnyMember) has begun; for drivers.
+///
+/// It asks the local group server for a member, calls that member, and repeats both until it has an
+/// outcome. For each step, the driver calls [`set_time`](Self::set_time), makes the call that
+/// [`write`](Self::write) returns, and passes the result to [`on_answer`](Self::on_answer).
+#[derive(Debug)]
+pub struct AnyCall {
+    choice: Choice,
+    payload: Bytes,
+    channel: ChannelId,
+    step: Step,
+    time_left: Duration,
+    /// `None` until the driver first tells the time.
+    deadline: Option<Instant>,
+    /// The error of the last attempt. No attempt so far has run.
+    last_error: Option<CallError>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Choose,
+    Call(ProcessId),
+    Fail,
+}
+
+impl AnyCall {
+    pub(super) fn new(
+        group: &Group,
+        prefers_local: bool,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Self {
+        Self {
+            choice: Choice { group: group.name().clone(), prefers_local, tried: Vec::new() },
+            payload,
+            channel: group.channel(),
+            step: Step::Choose,
+            time_left: timeout,
+            deadline: None,
+            last_error: None,
+        }
+    }
+
+    /// Tells the call the current time. The timeout counts from the first such time.
+    pub fn set_time(&mut self, now: Instant) {
+        self.time_left = self.deadline.get_or_insert(now + self.time_left).since(now);
+        // Another attempt could only time out, which would leave it unknown whether it has run.
+        if self.time_left.is_zero() && self.last_error.is_some() {
+            self.step = Step::Fail;
+        }
+    }
+
+    /// Chooses the next member directly in the group server's state, if that needs no wait. This
+    /// saves the call to that server.
+    pub fn choose_in(&mut self, server: &mut GroupServer) {
+        if self.step == Step::Choose
+            && let Some(member) = server.choose(&self.choice)
+        {
+            self.step = member.map_or(Step::Fail, Step::Call);
+        }
+    }
+
+    /// Returns the call that the node `me` must make next: its server, its payload and its timeout.
+    ///
+    /// # Errors
+    /// The outcome, if no member or no time is left.
+    pub fn write(&self, me: NodeId) -> Result<(Target, Bytes, Duration), CallError> {
+        match self.step {
+            Step::Choose => {
+                let request = MemberRequest::Choose(self.choice.clone()).into();
+                let payload = ServerRef::<MemberProtocol>::write_call(&request)
+                    .expect("names and identifiers serialize");
+                Ok((GroupServer::on(me).target().clone(), payload, self.time_left))
+            }
+            Step::Call(member) => Ok((member.into(), self.payload.clone(), self.time_left)),
+            Step::Fail => Err(self.last_error.clone().unwrap_or_else(|| {
+                CallError::NotSent(CommandError::NoMember(self.choice.group.clone()))
+            })),
+        }
+    }
+
+    /// The lane of the call that [`AnyCall::write`] returns.
+    #[must_use]
+    pub fn lane(&self) -> Lane {
+        match self.step {
+            Step::Call(_) => Lane { channel: self.channel, key: None },
+            Step::Choose | Step::Fail => Lane::default(),
+        }
+    }
+
+    /// Handles the answer to the last call. Returns the outcome, or `None` if another step follows.
+    pub fn on_answer(
+        &mut self,
+        answer: Result<Bytes, CallError>,
+    ) -> Option<Result<Bytes, CallError>> {
+        self.step = match (self.step, answer) {
+            (Step::Call(member), Err(error)) if can_try_another(&error) => {
+                let tried = &mut self.choice.tried;
+                tried.insert(tried.partition_point(|other| *other < member), member);
+                self.last_error = Some(error);
+                Step::Choose
+            }
+            // An attempt that may have run is the last one, so no later error can hide it.
+            (Step::Call(_), answer) => return Some(answer),
+
+            (_, Ok(reply)) => match read_whole(&reply) {
+                Ok(MemberReply::Picked(Some(member))) => Step::Call(member),
+                _ => Step::Fail,
+            },
+            (_, Err(CallError::Timeout)) => Step::Fail,
+            (_, Err(CallError::Failed(Failure::Exited(ExitReason::Shutdown)))) => {
+                return Some(Err(CallError::NotSent(CommandError::Stopping)));
+            }
+            (_, Err(error)) => return Some(Err(error)),
+        };
+        None
+    }
+}
+
+/// Whether an error proves that the call has not run, and another member might not give it.
+fn can_try_another(error: &CallError) -> bool {
+    use CommandError::{NotSupported, PayloadTooLarge, ReservedChannel, Stopping, UnknownChannel};
+    match error {
+        CallError::NotSent(
+            NotSupported(_)
+            | PayloadTooLarge { .. }
+            | ReservedChannel
+            | Stopping
+            | UnknownChannel(_),
+        )
+        | CallError::CallingItself
+        | CallError::TooManyCalls { .. } => false,
+        // During a rolling upgrade, another member may have the caller's version of the interface.
+        CallError::Failed(failure) if failure.incompatibility().is_some() => true,
+        error => !error.may_have_run(),
+    }
+}
