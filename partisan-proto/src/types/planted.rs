@@ -35,6 +35,8 @@ pub enum Bug {
     ForgetsMonitorEarly,
     /// A late reply to a completed call is mistaken for the reply to another call of that process.
     LateAnswerEndsNextCall,
+    /// A call to any member of a group tries another member after its connection was lost.
+    RetriesAfterLostConnection,
     /// The delay between dial attempts does not grow.
     NoBackOff,
     /// A node sends on a connection whose send queue is full.

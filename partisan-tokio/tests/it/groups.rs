@@ -5,6 +5,7 @@ use std::time::Duration;
 use partisan_proto::processes::behaviour::supervisor::{ChildSpec, Strategy};
 use partisan_proto::processes::behaviour::{Supervisor, SupervisorProcess};
 use partisan_proto::processes::groups::{GROUP_SERVER, GroupServer, NAME_LOST, Value, ValueError};
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
 use partisan_tokio::{
     Config, DriverConfig, ExitReason, Group, GroupError, Input, MemberChange, Node, Process,
     ProcessId, SendOptions, Signal, SimulatedNetwork, SpawnOptions,
@@ -310,4 +311,43 @@ async fn groups_do_not_count_against_the_limit_of_monitors() {
     assert_eq!(soon(end.down()).await.reason, ExitReason::Killed);
     pass(Duration::from_secs(1)).await;
     assert_eq!(group.processes().await.unwrap(), joined[..9]);
+}
+
+/// Replies with the identifier of its process.
+#[derive(Debug)]
+struct Worker;
+
+impl Protocol for Worker {
+    type Call = ();
+    type Reply = ProcessId;
+    type Cast = ();
+}
+
+impl AsyncServer for Worker {
+    async fn handle_call(&mut self, (): (), cx: &AsyncContext) -> ProcessId {
+        cx.me()
+    }
+}
+
+#[tokio::test]
+async fn a_call_to_any_member_waits_for_one_and_fails_over() {
+    let (a, b) = pair().await;
+    let add_worker = async |node: &Node| {
+        let server = node.start_async_server(Worker).await.unwrap();
+        node.group("workers").await.unwrap().join(server.process().unwrap()).await.unwrap();
+        server
+    };
+    let pool = a.group("workers").await.unwrap().any::<Worker>().with_timeout(DEADLINE);
+    let (reply, remote) = tokio::join!(pool.call(&()), add_worker(&b));
+    assert_eq!(reply.ok(), remote.process());
+
+    let local = add_worker(&a).await;
+    assert_eq!(pool.call(&()).await.ok(), local.process());
+    let spread = pool.spread().on(a.channel("bulk").unwrap());
+    assert_ne!(spread.call(&()).await.unwrap(), spread.call(&()).await.unwrap());
+
+    remote.stop(ExitReason::Normal, DEADLINE).await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(spread.call(&()).await.ok(), local.process());
+    }
 }

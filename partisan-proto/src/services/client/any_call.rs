@@ -8,6 +8,7 @@ use super::Group;
 use crate::interface::Lane;
 use crate::processes::behaviour::ServerRef;
 use crate::services::groups::{Choice, GroupServer, MemberProtocol, MemberReply, MemberRequest};
+use crate::types::planted::Bug;
 use crate::types::{
     CallError, ChannelId, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId,
     Target, read_whole,
@@ -147,6 +148,93 @@ fn can_try_another(error: &CallError) -> bool {
         | CallError::TooManyCalls { .. } => false,
         // During a rolling upgrade, another member may have the caller's version of the interface.
         CallError::Failed(failure) if failure.incompatibility().is_some() => true,
+        CallError::NoConnection if Bug::RetriesAfterLostConnection.is_planted() => true,
         error => !error.may_have_run(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::processes::testing::{name, process};
+    use crate::types::{ReasonBytes, write_whole};
+
+    const ME: NodeId = NodeId::from_u64(1);
+    const SECOND: Duration = Duration::from_secs(1);
+    const OVERLOADED: CallError = CallError::Failed(Failure::Overloaded);
+
+    /// A call with a timeout of three seconds, which began at time zero.
+    fn begin() -> AnyCall {
+        let mut call = AnyCall::new(&Group::new("a").unwrap(), true, Bytes::new(), 3 * SECOND);
+        call.set_time(Instant::ZERO);
+        call
+    }
+
+    fn choose(call: &mut AnyCall, member: Option<ProcessId>) {
+        assert_eq!(call.write(ME).unwrap().0, *GroupServer::on(ME).target());
+        assert_eq!(call.on_answer(Ok(write_whole(&MemberReply::Picked(member)).unwrap())), None);
+    }
+
+    /// A call whose first member has refused it.
+    fn refused() -> AnyCall {
+        let mut call = begin();
+        choose(&mut call, Some(process(3, 1)));
+        assert_eq!(call.on_answer(Err(OVERLOADED)), None);
+        call
+    }
+
+    #[test]
+    fn only_a_members_refusal_moves_on() {
+        use CallError::{Failed, NoConnection, NotSent, Timeout, TooManyCalls};
+        let thrown = |text: &str| Failure::Thrown(ReasonBytes::new(text.as_bytes()).unwrap());
+        for (error, moves_on) in [
+            (Failed(Failure::NoProcess), true),
+            (OVERLOADED, true),
+            (Failed(thrown("partisan: incompatible call: no such method")), true),
+            (NotSent(CommandError::Disconnected(ME)), true),
+            (NotSent(CommandError::NoSuchChannel(ME)), true),
+            (Timeout, false),
+            (NoConnection, false),
+            (Failed(Failure::Exited(ExitReason::Shutdown)), false),
+            (Failed(Failure::NotUnderstood), false),
+            (Failed(thrown("no")), false),
+            (NotSent(CommandError::PayloadTooLarge { bytes: 2, most: 1 }), false),
+            (NotSent(CommandError::UnknownChannel(9)), false),
+            (NotSent(CommandError::Stopping), false),
+            (TooManyCalls { limit: 1 }, false),
+        ] {
+            let mut call = refused();
+            choose(&mut call, Some(process(2, 1)));
+            assert_eq!(call.on_answer(Err(error.clone())), (!moves_on).then_some(Err(error)));
+        }
+    }
+
+    #[test]
+    fn the_last_error_is_returned_when_all_members_are_tried() {
+        let mut call = refused();
+        choose(&mut call, Some(process(2, 1)));
+        call.on_answer(Err(CallError::Failed(Failure::NoProcess)));
+        assert_eq!(call.choice.tried, [process(2, 1), process(3, 1)]);
+        choose(&mut call, None);
+        assert_eq!(call.write(ME), Err(CallError::Failed(Failure::NoProcess)));
+    }
+
+    #[test]
+    fn attempts_share_one_deadline_and_none_begins_at_it() {
+        let mut call = refused();
+        choose(&mut call, Some(process(2, 1)));
+        call.set_time(Instant::from_secs(2));
+        assert_eq!(call.write(ME), Ok((process(2, 1).into(), Bytes::new(), SECOND)));
+        call.set_time(Instant::from_secs(3));
+        assert_eq!(call.write(ME), Err(OVERLOADED));
+    }
+
+    #[test]
+    fn a_timeout_in_an_empty_group_says_that_the_call_has_not_run() {
+        let no_member = CallError::NotSent(CommandError::NoMember(name("a")));
+        for (mut call, error) in [(begin(), no_member), (refused(), OVERLOADED)] {
+            assert_eq!(call.on_answer(Err(CallError::Timeout)), None);
+            assert_eq!(call.write(ME), Err(error));
+        }
     }
 }

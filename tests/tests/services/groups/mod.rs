@@ -1,6 +1,7 @@
 //! Process groups: their members, and the messages to them.
 
 mod age;
+mod any_member;
 mod client_server;
 mod endpoints;
 mod followers;
