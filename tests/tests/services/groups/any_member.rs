@@ -302,3 +302,20 @@ fn an_endpoint_waits_takes_turns_and_fails_over_within_one_timeout() -> Outcome 
     assert_eq!(network[0].take_outcome(&last), Some(Err(error)));
     Ok(())
 }
+
+#[test]
+fn the_group_server_forgets_calls_that_have_timed_out_in_empty_groups() -> Outcome {
+    let mut network = Network::default();
+    network.start(|_| {})?;
+    for job in 0..100 {
+        let now = network.now();
+        let pool = client::Group::new(&job.to_string())?.any::<WorkerProtocol>();
+        network[0].request(now, pool.client().with_timeout(ms(50)).run(job));
+        network.run_for(ms(10));
+    }
+
+    // Five calls wait at a time, and a cleanup is due when their number has doubled.
+    let state = String::from_iter(network[0].host().actors().map(|(_, it)| format!("{it:?}")));
+    assert!((4..=10).contains(&state.matches("Choice {").count()), "{state}");
+    Ok(())
+}
