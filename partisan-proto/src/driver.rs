@@ -152,7 +152,7 @@ pub mod services {
         leases::Clocks,
     };
     #[doc(hidden)]
-    pub use crate::services::client::any_call::AnyCall;
+    pub use crate::services::{client::any_call::AnyCall, keyed::lanes::CallLanes};
     #[cfg_attr(not(api_check), doc(hidden))]
     pub use crate::{
         processes::{

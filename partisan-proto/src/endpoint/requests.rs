@@ -317,8 +317,7 @@ impl Endpoint {
         let call = attempt.write(router);
         let open = OpenRequest { ticket, request, keyed: Some((router, attempt)) };
         match call {
-            Some((server, payload, timeout)) => {
-                let lane = Lane::default();
+            Some((server, payload, timeout, lane)) => {
                 self.send_call(open, NextCall { server: server.into(), payload, timeout, lane })
             }
             // The call must wait, because it could overtake an earlier one.

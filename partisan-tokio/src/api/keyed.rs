@@ -9,8 +9,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use partisan_proto::driver::services::{Locations, SharedLocations};
-use partisan_proto::processes::behaviour::{Engine, Messages, Protocol};
+use partisan_proto::driver::services::{CallLanes, Locations, SharedLocations};
+use partisan_proto::processes::behaviour::{Engine, Messages, Protocol, ServerRef};
 use partisan_proto::processes::client::{self, ServiceError};
 use partisan_proto::processes::keyed::{
     CreateServer, KEYED_PREFIX, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, MAX_KEY,
@@ -25,7 +25,7 @@ use crate::api::process::actor::{NestedCall, is_in_keyed_server};
 use crate::driver::calls::keyed::KeyedStats;
 use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
-use crate::{NodeError, RequestError, SpawnOptions};
+use crate::{CallOptions, NodeError, RequestError, SpawnOptions};
 
 /// A handle for calling one kind of virtual actor by server key. Each key has one server in the
 /// cluster, which starts on demand. See [`partisan_proto::processes::keyed`] for the guarantees.
@@ -78,6 +78,7 @@ enum Servers<P> {
         node: Node,
         router: client::Keyed<P>,
         locations: LockedLocations,
+        lanes: CallLanes,
     },
     /// Holds a [`Fake`], type-erased because naming its type would need a bound on `P` in
     /// [`Keyed`].
@@ -169,8 +170,8 @@ impl<P: Protocol> Keyed<P> {
     #[must_use]
     pub fn by_messages(self) -> Keyed<Messages<P::Call, P::Reply>> {
         let servers = match self.servers {
-            Servers::InCluster { node, router, locations } => {
-                Servers::InCluster { node, router: router.by_messages(), locations }
+            Servers::InCluster { node, router, locations, lanes } => {
+                Servers::InCluster { node, router: router.by_messages(), locations, lanes }
             }
             Servers::Fake(fake) => Servers::Fake(fake),
         };
@@ -257,8 +258,10 @@ impl<P: Protocol> Keyed<P> {
         call: &P::Call,
         mut timeout: Duration,
     ) -> Result<P::Reply, KeyedError> {
-        let (node, router, locations) = match &self.servers {
-            Servers::InCluster { node, router, locations } => (node, router, locations),
+        let (node, router, locations, lanes) = match &self.servers {
+            Servers::InCluster { node, router, locations, lanes } => {
+                (node, router, locations, lanes)
+            }
             Servers::Fake(fake) => {
                 consume_budget().await;
                 return Self::call_fake(&mut **fake.lock(), key, call);
@@ -273,15 +276,16 @@ impl<P: Protocol> Keyed<P> {
         // Call the server directly if its location is cached. Otherwise go through the router.
         let locations = &locations.0[Locations::part_of(key)];
         let now = node.driver.clock();
-        let create = |server| node.server::<P>(server);
+        let create = |server| node.server(ServerRef::<P>::new(server).on(lanes.of(key)));
         let cached = locations.lock().begin_call(now, key, timeout, is_in_keyed_server(), create);
         // The router has other paths to a server whose lane is not open.
         let is_delayed =
             |to| to != node.id() && node.driver.published.load().routes.delays_calls(to);
         if let Some((direct, handle)) = cached.filter(|(call, _)| !is_delayed(call.server.node)) {
+            let options = CallOptions { timeout: Some(timeout), lane: handle.reference().lane() };
             let outcome = match direct.is_nested {
-                true => Box::pin(handle.call_nested(call, timeout.into())).await,
-                false => handle.call_untraced(call, timeout.into()).await,
+                true => Box::pin(handle.call_nested(call, options)).await,
+                false => handle.call_untraced(call, options).await,
             };
             let error = match outcome {
                 Ok(reply) => return Ok(reply),
@@ -312,7 +316,12 @@ impl<P: Protocol> Keyed<P> {
         let kind: Arc<str> = options.router_name().as_str()[KEYED_PREFIX.len()..].into();
         let stats = node.driver.overviews.keyed_stats(&kind);
         Self {
-            servers: Servers::InCluster { node: node.clone(), router, locations },
+            servers: Servers::InCluster {
+                node: node.clone(),
+                router,
+                locations,
+                lanes: options.lanes(),
+            },
             kind,
             timeout: client::Keyed::<P>::TIMEOUT,
             counts,
@@ -356,10 +365,11 @@ impl SharedLocations for LockedLocations {
 impl<P> Clone for Keyed<P> {
     fn clone(&self) -> Self {
         let servers = match &self.servers {
-            Servers::InCluster { node, router, locations } => Servers::InCluster {
+            Servers::InCluster { node, router, locations, lanes } => Servers::InCluster {
                 node: node.clone(),
                 router: *router,
                 locations: locations.clone(),
+                lanes: *lanes,
             },
             Servers::Fake(fake) => Servers::Fake(Arc::clone(fake)),
         };

@@ -153,3 +153,43 @@ fn a_call_paused_behind_retried_calls_fails_at_its_own_timeout() {
     while net[0].poll_io(now + SECOND / 5).is_some() {}
     assert_eq!(net[0].take_outcome(&held), Some(Err(KeyedError::NotRunning.into())));
 }
+
+#[test]
+fn calls_to_one_key_stay_in_order_on_a_channel_with_several_lanes() {
+    /// Replies with the number of calls it has handled.
+    #[derive(Debug)]
+    struct Sink(u32);
+
+    impl Protocol for Sink {
+        type Call = Bytes;
+        type Reply = u32;
+        type Cast = Never;
+    }
+
+    impl AsyncServer for Sink {
+        async fn handle_call(&mut self, _: Bytes, _: &AsyncContext) -> u32 {
+            self.0 += 1;
+            self.0
+        }
+    }
+
+    let channels = Channels::new([("bulk".parse().unwrap(), ChannelOptions::lanes(4))]).unwrap();
+    let options = KeyedOptions::new("files").unwrap().channel(channels.id("bulk").unwrap());
+    let mut net = cluster(2, |_, options| options.config.channels = channels.clone());
+    let now = net.now();
+    let voter = LeaseOptions::single_node(net[1].node().spec().name());
+    net[1].leases(now, voter).unwrap();
+    net[1].start_keyed(now, options.clone(), |_| Sink(0)).unwrap();
+    let files = net[0].keyed_client::<Sink>(now, options).unwrap();
+    net.run_for(SECOND);
+
+    // The first calls pass the router, and the others go directly. On another lane, a small call would
+    // overtake a large one.
+    for expected in [[1, 2, 3, 4], [5, 6, 7, 8]] {
+        let now = net.now();
+        let requests = [300_000, 1, 300_000, 1]
+            .map(|bytes| net[0].request(now, files.call("a", &vec![0; bytes].into())));
+        net.run_for(SECOND);
+        assert_eq!(requests.map(|it| net[0].take_outcome(&it).unwrap().unwrap()), expected);
+    }
+}

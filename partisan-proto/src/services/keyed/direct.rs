@@ -10,11 +10,12 @@ use alloc::sync::Arc;
 
 use bytes::Bytes;
 
+use super::lanes::CallLanes;
 use super::locations::{DirectCall, OwnLocations};
 use super::messages::{KeyedCall, Request, write_outcome};
 use super::requests::Requests;
 use super::{KeyedError, MAX_WAITING, MAX_WAITING_BYTES};
-use crate::interface::Routes;
+use crate::interface::{Lane, Routes};
 use crate::processes::overview::CallStats;
 use crate::types::ordered::OrderedMap;
 use crate::types::sync::Mutex;
@@ -24,6 +25,7 @@ use crate::types::{CallError, Duration, Instant, ProcessId};
 #[derive(Debug)]
 pub(crate) struct DirectCalls {
     locations: OwnLocations,
+    lanes: CallLanes,
     /// The router's, which counts only the calls that it answers.
     stats: Arc<Mutex<CallStats<KeyedError>>>,
     keys: OrderedMap<String, OpenCalls>,
@@ -55,6 +57,7 @@ pub(crate) struct Attempt {
 enum Path {
     Direct {
         call: DirectCall,
+        lane: Lane,
         number: u64,
     },
     Router,
@@ -77,7 +80,15 @@ impl DirectCalls {
         let locations = OwnLocations::default();
         requests.locations = Box::new(locations.clone());
         let stats = Arc::clone(&requests.stats);
-        Self { locations, stats, keys: OrderedMap::new(), last_number: 0, count: 0, bytes: 0 }
+        Self {
+            locations,
+            lanes: requests.lanes,
+            stats,
+            keys: OrderedMap::new(),
+            last_number: 0,
+            count: 0,
+            bytes: 0,
+        }
     }
 
     /// Chooses the path of a request for the router. Returns `None` if that is no plain call.
@@ -100,7 +111,7 @@ impl DirectCalls {
             Some((call, _)) if has_room && open.routed == 0 => {
                 self.last_number += 1;
                 open.last_direct = Some(self.last_number);
-                Path::Direct { call, number: self.last_number }
+                Path::Direct { call, lane: self.lanes.of(key), number: self.last_number }
             }
             _ => return Some(self.route(call)),
         };
@@ -197,13 +208,14 @@ impl Attempt {
         Some(since + self.call.timeout)
     }
 
-    /// Returns the process to call, the request and the timeout. `None` if the call is held.
-    pub(crate) fn write(&self, router: ProcessId) -> Option<(ProcessId, Bytes, Duration)> {
+    /// Returns the process to call, the request, the timeout and the lane. `None` if the call is held.
+    pub(crate) fn write(&self, router: ProcessId) -> Option<(ProcessId, Bytes, Duration, Lane)> {
         let KeyedCall { timeout, call: payload, .. } = &self.call;
         match self.path {
-            Path::Direct { call, .. } => Some((call.server, payload.clone(), *timeout)),
+            Path::Direct { call, lane, .. } => Some((call.server, payload.clone(), *timeout, lane)),
             Path::Router => {
-                Some((router, self.call.write(), timeout.saturating_add(super::ROUTER_MARGIN)))
+                let timeout = timeout.saturating_add(super::ROUTER_MARGIN);
+                Some((router, self.call.write(), timeout, Lane::default()))
             }
             Path::Held { .. } => None,
         }

@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_KEY, MAX_WAITING};
-use crate::types::{CallError, ExitReason, Failure, NodeId, ReasonBytes};
+use crate::types::{CallError, CommandError, ExitReason, Failure, NodeId, ReasonBytes};
 
 /// The reason with which a server refuses a request that does not decode. [`Failure::NotUnderstood`] would not
 /// prove that the request did not run, because it is also sent when a reply does not serialize.
@@ -52,7 +52,8 @@ pub enum KeyedError {
     /// The server ended during its start, for this reason.
     #[error("the server failed to start: {0}")]
     Start(ExitReason),
-    /// The request cannot be serialized or is too long, or the calling node stopped before it sent the request.
+    /// The request cannot be serialized, is too long or lacks its channel, or the calling node stopped before it
+    /// sent the request.
     #[error("not sent: {0}")]
     NotSent(String),
     /// The server did not take the request, or ended before it answered. [`Failure::NotUnderstood`] says that it
@@ -163,6 +164,12 @@ impl KeyedError {
             CallError::CallingItself => Self::NotSent(error.to_string()),
         }
     }
+}
+
+/// Whether a request that was not sent would fail in the same way again, because of its size or its channel.
+pub(super) const fn is_permanent(error: &CommandError) -> bool {
+    use CommandError::{NoSuchChannel, PayloadTooLarge, ReservedChannel, UnknownChannel};
+    matches!(error, PayloadTooLarge { .. } | UnknownChannel(_) | ReservedChannel | NoSuchChannel(_))
 }
 
 /// The answer of a server to a request that does not decode.

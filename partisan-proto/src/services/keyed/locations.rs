@@ -15,10 +15,11 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::KeyedError;
+use super::error::is_permanent;
 use super::messages::unserved;
 use crate::types::ordered::OrderedMap;
 use crate::types::sync::Mutex;
-use crate::types::{CallError, CommandError, Duration, Failure, Instant, NodeId, ProcessId};
+use crate::types::{CallError, Duration, Failure, Instant, NodeId, ProcessId};
 
 /// The maximum number of keys in one part. This also bounds the harm of keys whose hashes collide.
 pub(super) const MAX_PER_PART: usize = 1_024;
@@ -150,7 +151,7 @@ impl Locations {
         error: CallError,
     ) -> Result<(), KeyedError> {
         let is_unserved = match &error {
-            CallError::NotSent(error) => !matches!(error, CommandError::PayloadTooLarge { .. }),
+            CallError::NotSent(error) => !is_permanent(error),
             CallError::Failed(Failure::NoProcess) => true,
             CallError::Failed(Failure::Exited(reason)) => *reason == unserved(server),
             _ => false,

@@ -206,6 +206,7 @@ mod detours;
 mod direct;
 mod error;
 mod host_list;
+pub(crate) mod lanes;
 mod local;
 mod locations;
 mod messages;
@@ -248,9 +249,10 @@ use core::fmt;
 use core::panic::RefUnwindSafe;
 
 use self::activity::{Activity, Tenure};
+use self::lanes::CallLanes;
 pub use crate::interface::declaration::services::keyed::KEYED_PREFIX;
 use crate::processes::behaviour::{Behaviour, Protocol, ServerRef};
-use crate::types::{Duration, Instant, NameError, NodeId, ProcessName};
+use crate::types::{ChannelId, Duration, Instant, NameError, NodeId, ProcessName};
 
 /// Added to a call's timeout, so that the router's more specific error arrives first.
 pub(super) const ROUTER_MARGIN: Duration = Duration::from_secs(1);
@@ -295,6 +297,7 @@ pub struct KeyedOptions {
     pool: Option<String>,
     /// `None` by default, which turns on only the throttle for blocked threads.
     automatic_limits: Option<bool>,
+    lanes: CallLanes,
     clocks: ReadClocks,
 }
 
@@ -394,6 +397,7 @@ impl KeyedOptions {
             max_concurrency: None,
             pool: None,
             automatic_limits: None,
+            lanes: CallLanes::default(),
             clocks: ReadClocks::default(),
         };
         options.lease_name(ShardId::MAX)?;
@@ -472,6 +476,37 @@ impl KeyedOptions {
     #[must_use]
     pub const fn hang_limit(mut self, limit: Duration) -> Self {
         self.hang_limit = Some(limit);
+        self
+    }
+
+    /// Sends the calls of this kind and their replies on this channel instead of `default`. Use it for
+    /// a kind with large messages, so that they do not delay other kinds. Lookups and leases stay on
+    /// their channels.
+    ///
+    /// ```
+    /// use partisan_proto::processes::keyed::KeyedOptions;
+    /// use partisan_proto::types::{ChannelOptions, Channels};
+    ///
+    /// let channels = Channels::new([("bulk".parse()?, ChannelOptions::lanes(4))])?;
+    /// // On tokio: `node.channel("bulk")`.
+    /// let bulk = channels.id("bulk").ok_or("the channel is not configured")?;
+    /// let files = KeyedOptions::new("files")?.channel(bulk);
+    /// # Ok::<_, Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// The calling node's options select the channel, so the hosts need only have it in their
+    /// configuration. A host that lacks it is called on `default`, or with `channel_fallback` off the
+    /// call fails with [`KeyedError::NotSent`].
+    ///
+    /// Different keys spread over the lanes of the channel. All calls to one key take the same lane,
+    /// which keeps them in order. If only that lane is down or stalled, they wait for it, and take no
+    /// [detour](self#detours).
+    ///
+    /// A host's graceful shutdown fails no call on this channel if both nodes run 0.1.10 or later. An
+    /// earlier host may close the lane with calls in flight, which fail with [`KeyedError::NoConnection`].
+    #[must_use]
+    pub const fn channel(mut self, channel: ChannelId) -> Self {
+        self.lanes = CallLanes(Some(channel));
         self
     }
 
@@ -679,6 +714,13 @@ impl KeyedOptions {
     #[must_use]
     pub fn router<P: Protocol>(&self, node: NodeId) -> ServerRef<KeyedProtocol<P>> {
         ServerRef::named(node, self.router.clone())
+    }
+
+    /// Returns the lanes of this kind's calls; for drivers.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn lanes(&self) -> CallLanes {
+        self.lanes
     }
 
     fn kind(&self) -> &str {

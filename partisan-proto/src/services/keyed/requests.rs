@@ -18,6 +18,7 @@ use self::capacity::{Capacity, Pool};
 use self::route::{MAX_SILENCE, Route};
 use self::window::Window;
 use super::agenda::Agenda;
+use super::lanes::CallLanes;
 use super::local::nested_request;
 use super::locations::OwnLocations;
 use super::messages::{Found, KeyedCall, is_restart_accepted, read_found, write_outcome};
@@ -34,7 +35,7 @@ use crate::processes::overview::CallStats;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::sync::Mutex;
 use crate::types::{
-    CallError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo, write_whole,
+    CallError, CommandError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo, write_whole,
 };
 
 /// The bounds of the exponential backoff between retries.
@@ -58,6 +59,7 @@ pub(super) struct Requests {
     pub(super) stats: Arc<Mutex<CallStats<KeyedError>>>,
     /// The caller that is excluded from `stats`, because the driver counts its calls.
     pub(super) uncounted: Option<ProcessId>,
+    pub(super) lanes: CallLanes,
     gauge: Gauge,
     entries: OrderedMap<u64, Entry>,
     last_entry: u64,
@@ -145,11 +147,12 @@ enum Task {
 }
 
 impl Requests {
-    pub(super) fn new(gauge: Gauge) -> Self {
+    pub(super) fn new(gauge: Gauge, lanes: CallLanes) -> Self {
         Self {
             locations: Box::new(OwnLocations::default()),
             stats: Arc::default(),
             uncounted: None,
+            lanes,
             gauge,
             entries: OrderedMap::new(),
             last_entry: 0,
@@ -592,7 +595,8 @@ impl Requests {
                 let is_marked = entry.is_nested && peers.takes_nested(server.node);
                 let payload = if is_marked { nested_request(payload) } else { payload.clone() };
                 cx.set_trace(cx.trace_of(reply_to));
-                let number = cx.call(Server::Process(server.into()), payload, timeout);
+                let lane = self.lanes.of(&entry.key);
+                let number = cx.call_on(Server::Process(server.into()), payload, timeout, lane);
                 cx.set_trace(None);
                 *sent.insert(number)
             }
@@ -629,13 +633,32 @@ impl Requests {
 
         let mut verdict = Ok(());
         self.locations.at(key, |it| verdict = it.on_failure(key, server, error.clone()));
-        match verdict {
-            Err(error) => self.finish(cx, id, Err(error)),
-            Ok(()) => {
-                self.agenda.add(call.deadline, Task::Expire(id));
-                self.agenda.add(cx.now() + backoff(tries), Task::Dispatch(id));
-            }
+        if let Err(error) = verdict {
+            return self.finish(cx, id, Err(error));
         }
+        self.agenda.add(call.deadline, Task::Expire(id));
+
+        let is_lane_down = matches!(error, CallError::NotSent(CommandError::LaneDown(_)));
+        if !is_lane_down || !self.lanes.has_channel() {
+            return self.agenda.add(cx.now() + backoff(tries), Task::Dispatch(id));
+        }
+
+        // Lookups take another lane, and still succeed. If each call backed off alone, a later one would
+        // overtake it when the lane opens. So the lookup backs off, and the calls wait for it in order.
+        let shard = shard_of(key);
+        let route = self.routes.entry(shard).or_default();
+        if !route.is_searching {
+            route.process = None;
+            route.tries = *tries;
+            route.search_later(
+                cx.now(),
+                &mut self.agenda,
+                shard,
+                KeyedError::Unreachable(server.node),
+            );
+        }
+        *tries = tries.saturating_add(1);
+        self.agenda.add(cx.now(), Task::Dispatch(id));
     }
 
     /// Fails a call that timed out before it was forwarded, with the reason why it had to wait.

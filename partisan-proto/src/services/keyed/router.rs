@@ -88,7 +88,7 @@ impl KeyRouter {
     #[must_use]
     pub fn client(options: KeyedOptions) -> Self {
         let counts = KeyedCounts::default();
-        let requests = Requests::new(counts.waiting.clone());
+        let requests = Requests::new(counts.waiting.clone(), options.lanes);
         Self {
             options,
             counts,

@@ -1,5 +1,6 @@
 //! Keyed servers and fencing tokens.
 
+mod channels;
 mod draining;
 mod limits;
 

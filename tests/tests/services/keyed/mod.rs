@@ -1,5 +1,6 @@
 //! Keyed servers through restarts, crashes and all faults.
 
+mod channels;
 mod directory;
 mod draining;
 mod lab;

@@ -13,14 +13,13 @@ use bytes::Bytes;
 use super::{Call, Entry, Open, RESTART_DELAY, Requests, Source, Task, backoff};
 use crate::interface::Server;
 use crate::processes::ActorContext;
+use crate::services::keyed::error::is_permanent;
 use crate::services::keyed::messages::{
     KeyedCall, QUESTION_TIMEOUT, Question, read_found, read_outcome, write_restart,
 };
 use crate::services::keyed::peers::Peers;
 use crate::services::keyed::{KeyedError, ShardId, nested_request};
-use crate::types::{
-    CallError, CommandError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo,
-};
+use crate::types::{CallError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo};
 
 /// The relay's deadline is earlier by this much on a fast network, so that its error arrives in
 /// time. Only that error can tell that the call has not run.
@@ -118,7 +117,8 @@ impl Requests {
         let request = if *is_nested { nested_request(&request) } else { request };
 
         cx.set_trace(cx.trace_of(reply_to));
-        let number = cx.call(Server::Process(relay.into()), request, Some(remaining));
+        let lane = self.lanes.of(key);
+        let number = cx.call_on(Server::Process(relay.into()), request, Some(remaining), lane);
         cx.set_trace(None);
         *sent = Some(number);
         self.open.insert(number, Open::Detour(id));
@@ -160,8 +160,8 @@ impl Requests {
     ) {
         let outcome = match result {
             Ok(answer) => read_outcome(&answer),
-            Err(error @ CallError::NotSent(CommandError::PayloadTooLarge { .. })) => {
-                Err(KeyedError::of_server(error))
+            Err(CallError::NotSent(error)) if is_permanent(&error) => {
+                Err(KeyedError::of_server(CallError::NotSent(error)))
             }
             Err(CallError::NotSent(_)) => Err(KeyedError::stopped_before()),
             // The relay's router has ended, perhaps after it had forwarded the call.

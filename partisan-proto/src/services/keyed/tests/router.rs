@@ -14,7 +14,11 @@ pub(super) fn call(solo: &mut Solo<KeyRouter>, key: &str) -> ReplyTo {
 
 /// A router that has just been told of node 2.
 fn probing() -> Solo<KeyRouter> {
-    let mut solo = Solo::start(KeyRouter::client(options()));
+    probing_with(options())
+}
+
+fn probing_with(options: KeyedOptions) -> Solo<KeyRouter> {
+    let mut solo = Solo::start(KeyRouter::client(options));
     let spec = NodeSpec::new(NodeName::new("b").unwrap(), vec![], &Channels::default(), vec![]);
     let instance = Instance { node: NodeId::from_u64(2), incarnation: Incarnation(1) };
     solo.signal(Signal::NodeUp { instance, spec: spec.unwrap().into() });
@@ -178,4 +182,44 @@ fn requests_beyond_a_limit_fail_at_once_and_the_others_wait() {
     assert_eq!(outcomes, [None, Some(Outcome::Err(KeyedError::TooManyWaiting))]);
     solo.advance(SECOND);
     assert_eq!(solo.actor().counts().waiting(), 0);
+}
+
+#[test]
+fn calls_take_the_kinds_channel_and_stay_in_order_while_its_lane_is_down() {
+    let bulk = ChannelId(2);
+    let lane_down = CallError::NotSent(CommandError::LaneDown(NodeId::from_u64(2)));
+    let mut solo = probing_with(options().channel(bulk));
+    (0..2).for_each(|_| _ = answer_call(&mut solo, Ok(host(2))));
+
+    // One call arrives in each of the first 30 ms. The lane opens after 100 ms.
+    let mut delivered = Vec::new();
+    let mut lookups = 0;
+    for millis in 0..400 {
+        if millis < 30 {
+            solo.request(KeyedProtocol::<Echo>::write_call("a", SECOND, &(millis as u8)).unwrap());
+        }
+        solo.advance(Duration::from_millis(1));
+        for effect in solo.take_effects() {
+            let Effect::Act(ProcessAct::Call { number, payload, lane, .. }) = effect else {
+                continue;
+            };
+            let found = |serial| Ok(write_whole(&Found::Ok(process(2, serial))).unwrap());
+            let result = match Request::read(&payload) {
+                _ if lane.channel == bulk && millis < 100 => Err(lane_down.clone()),
+                _ if lane.channel == bulk => {
+                    delivered.extend(payload.last().copied());
+                    Ok(Bytes::new())
+                }
+                Some(Request::Question(Question::Find(_))) => found(SHARD),
+                Some(Request::Question(Question::Locate(_))) => {
+                    lookups += 1;
+                    found(SERVER)
+                }
+                _ => continue,
+            };
+            solo.signal(Signal::Answer { number, result });
+        }
+    }
+    assert_eq!(delivered, Vec::from_iter(0..30));
+    assert!(lookups < 10, "{lookups} lookups do not back off");
 }
