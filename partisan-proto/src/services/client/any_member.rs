@@ -34,6 +34,10 @@ use crate::types::{ChannelId, Duration};
 ///     fn handle_call(&mut self, number: u32, _: Caller<u32>, _: &mut ActorContext<'_>) -> CallResult<Self> {
 ///         CallResult::reply(2 * number)
 ///     }
+///
+///     fn handle_cast(&mut self, (): (), _: &mut ActorContext<'_>) -> Next<Self> {
+///         Next::Wait
+///     }
 /// }
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
