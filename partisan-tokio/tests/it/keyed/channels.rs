@@ -9,7 +9,7 @@ use crate::support::{DEADLINE, pair, pair_of, settings, tcp_config};
 #[tokio::test]
 async fn calls_need_the_channel_of_their_kind_but_lookups_do_not() {
     let mut strict = settings("a@127.0.0.1");
-    strict.config.channel_fallback = false;
+    strict.config.connections.channel_fallback = false;
     let mut without_bulk = settings("b@127.0.0.1");
     without_bulk.config.channels = tcp_config().channels;
 
