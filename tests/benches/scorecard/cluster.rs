@@ -252,13 +252,7 @@ impl Cluster {
     /// The settings that a plain node has too.
     fn node_settings(&self, machine: usize) -> String {
         let role = if machine < HOSTS { "server" } else { "client" };
-        let manager = match self.scene.overlay {
-            Overlay::Mesh => "pluggable",
-            Overlay::HyParView => "hyparview",
-            Overlay::Scamp => "pluggable.strategy.scamp-v2",
-            Overlay::Star => "client-server",
-            Overlay::Static => "static",
-        };
+        let manager = self.scene.overlay.table();
         format!(
             "advertise = ['{}']\ntags = ['{role}']\n\
              [config.manager.{manager}]\n[config.broadcast.handlers.bulk]",
@@ -299,11 +293,11 @@ fn diameter(nodes: &BTreeMap<NodeId, &Node>) -> u64 {
     nodes.keys().map(|start| hops_from(start).unwrap_or(SPLIT)).max().unwrap_or(0)
 }
 
-fn name(machine: usize) -> String {
+pub(crate) fn name(machine: usize) -> String {
     format!("n{machine}@h{machine}")
 }
 
-fn address(machine: usize) -> String {
+pub(crate) fn address(machine: usize) -> String {
     format!("{}:9000", ip(machine))
 }
 

@@ -5,6 +5,7 @@
 #![allow(unexpected_cfgs, reason = "`.ci/scorecard` names what an old release lacks as features")]
 
 mod cluster;
+mod deployment;
 mod heap;
 mod probe;
 mod scenes;
@@ -21,10 +22,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use clap::Parser;
-use partisan_sim::services::Sweep;
+use partisan_sim::services::{Simulation, Sweep};
 use tokio::time::{Instant, sleep_until};
 
-use crate::scenes::Scene;
+use crate::deployment::Deployment;
 use crate::table::{Figures, Row, Table};
 
 /// How many seeds a recorded row summarizes.
@@ -55,6 +56,28 @@ struct Options {
     file: PathBuf,
 }
 
+/// A row of the table. Most scenes share one program, but a deployment has its own.
+enum Scene {
+    Mixed(scenes::Scene),
+    Deployment(Deployment),
+}
+
+impl Scene {
+    fn name(&self) -> String {
+        match self {
+            Self::Mixed(scene) => scene.name(),
+            Self::Deployment(scene) => scene.name(),
+        }
+    }
+
+    async fn play(&self, simulation: Simulation, checks_losses: bool) -> Outcome<Figures> {
+        match self {
+            Self::Mixed(scene) => scene.play(simulation, checks_losses).await,
+            Self::Deployment(scene) => scene.play(simulation).await,
+        }
+    }
+}
+
 fn main() -> ExitCode {
     match run(&Options::parse()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -66,7 +89,8 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Outcome {
-    let mut scenes = scenes::all();
+    let mixed = scenes::all().into_iter().map(Scene::Mixed);
+    let mut scenes = Vec::from_iter(mixed.chain(deployment::all().map(Scene::Deployment)));
     let names: Vec<String> = scenes.iter().map(Scene::name).collect();
     scenes.retain(|scene| scene.name().contains(&options.only));
     if scenes.is_empty() {

@@ -120,6 +120,19 @@ pub(crate) fn all() -> Vec<Scene> {
     all
 }
 
+impl Overlay {
+    /// The name of its table below `config.manager`.
+    pub(crate) const fn table(self) -> &'static str {
+        match self {
+            Self::Mesh => "pluggable",
+            Self::HyParView => "hyparview",
+            Self::Scamp => "pluggable.strategy.scamp-v2",
+            Self::Star => "client-server",
+            Self::Static => "static",
+        }
+    }
+}
+
 impl Scene {
     pub(crate) fn name(&self) -> String {
         let Self { overlay, source, latency, operation, .. } = self;

@@ -44,7 +44,7 @@ pub(crate) enum Kind {
     Routed(Traffic),
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) failed: u64,
     pub(crate) longest_delay: Duration,
