@@ -175,7 +175,8 @@ impl Node {
         let Some(directory) = self.driver.state_dir.as_ref().filter(|_| is_voter) else {
             return Ok(server);
         };
-        let file = FenceFile::new(self.driver.machine.disk(), directory, self.id());
+        let worker = self.driver.fence_worker.clone();
+        let file = FenceFile::new(self.driver.machine.disk(), worker, directory, self.id());
         let stored = file.load().await;
         let store = move |number: u64| file.clone().raise(number).map_err(|it| it.to_string());
         let name = ProcessName::new(FENCE_STORE)?;

@@ -6,6 +6,7 @@ use std::panic::RefUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use partisan_proto::connections::Counters;
@@ -38,6 +39,7 @@ use crate::driver::services::Services;
 use crate::driver::traffic::Traffic;
 use crate::driver::view::Published;
 use crate::io::files::store::{Recovered, StoreFailures};
+use crate::io::files::worker::FileWorker;
 use crate::io::network::protocols::ErlangConnections;
 use crate::io::tls::Tls;
 use crate::io::{Machine, SteadyClock};
@@ -140,6 +142,8 @@ pub(crate) struct Driver {
     /// One permit for each message that may wait for the event loop in a run.
     pub(crate) run_capacity: Arc<Semaphore>,
     pub(crate) state_dir: Option<PathBuf>,
+    /// Reads and writes the file of a voter's fencing token.
+    pub(crate) fence_worker: FileWorker,
     pub(crate) published: ArcSwap<Published>,
     /// Incremented whenever a snapshot is published, and once more when the node stops.
     pub(crate) version: watch::Sender<u64>,
@@ -282,6 +286,7 @@ impl Driver {
             host_status: HostStatus::new(core.supervisor_seed(), DROPS_LATE),
             node_names: core.names(),
             state_dir,
+            fence_worker: FileWorker::default(),
             subscribers: Mutex::new(Some(broadcast::Sender::new(limits.event_queue))),
             config,
             limits,
@@ -369,6 +374,12 @@ impl Driver {
         self.send_gate.send(&requests, request(reply)).await;
         drop(requests);
         answer.await.ok()
+    }
+
+    /// Aborts all functions, and waits up to `grace` for them. The write of a fencing token outlasts
+    /// the function that began it, and must not overlap with the node's next incarnation.
+    pub(super) async fn end_functions(&self, grace: Duration) {
+        tokio::join!(biased; self.functions.end_tasks(grace), self.fence_worker.idle_within(grace));
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

@@ -2,31 +2,31 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use partisan_proto::NodeId;
 
 use super::disk::Disk;
 use super::store::replace;
-use crate::types::sync::Mutex;
+use super::worker::FileWorker;
 
 /// One voter's stored token. The file holds it as text, with its bitwise complement as a checksum.
 #[derive(Clone, Debug)]
 pub(crate) struct FenceFile {
     disk: Disk,
     path: PathBuf,
-    /// Held during a write, so that concurrent writes cannot replace a token with a lower one.
-    writing: Arc<Mutex<()>>,
+    /// Serializes the writes, so that concurrent ones cannot replace a token with a lower one.
+    worker: FileWorker,
 }
 
 impl FenceFile {
-    pub(crate) fn new(disk: Disk, directory: &Path, node: NodeId) -> Self {
-        Self { disk, path: directory.join(format!("fence-{node}")), writing: Arc::default() }
+    pub(crate) fn new(disk: Disk, worker: FileWorker, directory: &Path, node: NodeId) -> Self {
+        Self { disk, path: directory.join(format!("fence-{node}")), worker }
     }
 
     /// Returns the token, or `None` if the file is missing or corrupt.
     pub(crate) async fn load(&self) -> Option<u64> {
-        let read = self.disk.read(&self.path).await;
+        let path = self.path.clone();
+        let read = self.perform(move |disk| disk.read_now(&path)).await;
         let token = read.as_deref().ok().and_then(parse);
         if token.is_none() && !read.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             let file = self.path.display();
@@ -37,9 +37,8 @@ impl FenceFile {
 
     /// Raises the stored token to at least `token`, and returns once that is durable.
     pub(crate) async fn raise(self, token: u64) -> io::Result<()> {
-        let Self { disk, path, writing } = self;
+        let path = self.path.clone();
         let write = move |disk: &Disk| {
-            let _writing = writing.lock();
             let stored = disk.read_now(&path).ok().as_deref().and_then(parse);
             let token = token.max(stored.unwrap_or(0));
             let text = format!("{token} {}\n", !token);
@@ -47,7 +46,18 @@ impl FenceFile {
                 tracing::warn!(%error, file = %path.display(), "the fencing token cannot be stored");
             })
         };
-        disk.perform(write).await
+        self.perform(write).await
+    }
+
+    async fn perform<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Disk) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        if self.disk.is_simulated() {
+            return self.disk.perform(work).await;
+        }
+        let disk = self.disk.clone();
+        self.worker.run(move || work(&disk)).await
     }
 }
 
@@ -65,7 +75,7 @@ mod tests {
     async fn the_token_is_monotonic_and_corruption_is_detected() {
         let node = NodeId::from_u64(1);
         let disk = SimulatedNetwork::new(1).disk(node);
-        let file = FenceFile::new(disk.clone(), Path::new("state"), node);
+        let file = FenceFile::new(disk.clone(), FileWorker::default(), Path::new("state"), node);
         assert_eq!(file.load().await, None);
 
         for token in [7, 3] {

@@ -4,3 +4,4 @@ pub(crate) mod claim;
 pub(crate) mod disk;
 pub(crate) mod fence;
 pub(crate) mod store;
+pub(crate) mod worker;

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use partisan_proto::interface::Snapshot;
 use partisan_proto::types::SnapshotError;
 use partisan_proto::{Incarnation, NodeId};
-use tokio::sync::Mutex;
 use tokio::task::{JoinError, JoinHandle};
 use tracing::Instrument;
 
 use crate::io::files::claim::Claim;
 use crate::io::files::disk::Disk;
+use crate::io::files::worker::FileWorker;
 use crate::types::error::StartError;
 use crate::types::watch;
 
@@ -169,8 +169,7 @@ fn is_sync_unsupported(error: &io::Error) -> bool {
 pub(crate) struct Store {
     latest: watch::Sender<Bytes>,
     task: JoinHandle<()>,
-    /// Held while a file is being written, even if the task has been aborted.
-    writing: Arc<Mutex<()>>,
+    worker: FileWorker,
 }
 
 impl Store {
@@ -182,10 +181,10 @@ impl Store {
         on_failure: impl Fn(String) + Send + 'static,
     ) -> Self {
         let (latest, receiver) = watch::channel(Bytes::new());
-        let writing = Arc::default();
+        let worker = FileWorker::default();
         let writer =
-            write_latest(file, claim.into(), receiver, Arc::clone(&writing), failures, on_failure);
-        Self { latest, task: tokio::spawn(writer.in_current_span()), writing }
+            write_latest(file, claim.into(), receiver, worker.clone(), failures, on_failure);
+        Self { latest, task: tokio::spawn(writer.in_current_span()), worker }
     }
 
     /// Schedules a write of `bytes`, replacing any value that is still pending.
@@ -204,20 +203,20 @@ impl Store {
     pub(crate) async fn abort(self) {
         self.task.abort();
         let _ = self.task.await;
-        drop(self.writing.lock().await);
+        self.worker.idle().await;
     }
 }
 
 /// Writes the latest value of `latest` each time it changes. Returns when the sender is gone and
 /// the last value is written.
 ///
-/// Aborting this task does not abort a write that has begun. `writing` and the claim are held until
-/// that write has ended.
+/// Aborting this task does not abort a write that has begun. The claim is held until that write
+/// has ended.
 async fn write_latest(
     file: PathBuf,
     claim: Arc<Claim>,
     mut latest: watch::Receiver<Bytes>,
-    writing: Arc<Mutex<()>>,
+    worker: FileWorker,
     failures: Arc<StoreFailures>,
     on_failure: impl Fn(String),
 ) {
@@ -237,7 +236,6 @@ async fn write_latest(
         if has_sender || needs_retry {
             let bytes = latest.borrow_and_update().clone();
             let target = file.clone();
-            let guard = Arc::clone(&writing).lock_owned().await;
             let claim = Arc::clone(&claim);
             let is_simulated = claim.disk.is_simulated();
             let write = move || {
@@ -247,17 +245,16 @@ async fn write_latest(
                 if result.is_ok() {
                     claim.record_manager(&target, &bytes);
                 }
-                // Release the claim and the write lock only now, even if the task was aborted.
-                drop((claim, guard));
+                // Release the claim only now, even if the task was aborted.
+                drop(claim);
                 result
             };
 
             // A simulation writes inline, because another thread would make it nondeterministic.
-            let result =
-                if is_simulated { Ok(write()) } else { tokio::task::spawn_blocking(write).await };
+            let result = if is_simulated { write() } else { worker.run(write).await };
 
-            needs_retry = !matches!(result, Ok(Ok(())));
-            if let Ok(Err(error)) = result {
+            needs_retry = result.is_err();
+            if let Err(error) = result {
                 failures.count.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(%error, file = %file.display(), "the membership cannot be stored");
                 let error = error.to_string();
