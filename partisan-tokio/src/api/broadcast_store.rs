@@ -26,6 +26,8 @@ impl Node {
         handler: &str,
         server: ServerHandle<P>,
     ) -> Result<Registration, NodeError> {
+        // This store runs none of the application's code, so it need not stay on the caller's runtime.
+        let _entered = self.driver.runtime.enter();
         self.keep_broadcasts(handler, ServerStore(server))
     }
 }

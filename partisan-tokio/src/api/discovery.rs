@@ -2,14 +2,16 @@
 
 use super::Node;
 use crate::config::discovery::DiscoveryConfig;
-use crate::discovery::{Discover, Discovery, Task};
+use crate::discovery::{Discover, Discovery, Task, place};
 use crate::types::error::StartError;
 
 /// # Discovery
 impl Node {
     /// Finds other nodes through a provider and joins them, for as long as the returned guard
-    /// lives: see [`discovery`](crate::discovery). Several providers can be in use at a time. Must
-    /// be called within a tokio runtime.
+    /// lives: see [`discovery`](crate::discovery). Several providers can be in use at a time.
+    ///
+    /// Discovery runs on the node's runtime. A provider of your own does its lookups on the caller's
+    /// runtime, unless that has ended or does not begin a lookup within a second.
     ///
     /// A failure of the provider is reported as [`NodeEvent::DiscoveryFailed`](crate::NodeEvent).
     ///
@@ -22,7 +24,7 @@ impl Node {
     /// # }
     /// ```
     pub fn discover(&self, provider: impl Discover + 'static) -> Discovery {
-        Task::new(&self.driver, Box::new(provider)).spawn()
+        Task::new(&self.driver, place(provider, &self.driver.runtime)).spawn()
     }
 
     /// Like [`Node::discover`], for every provider in `config`.

@@ -4,21 +4,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use partisan_proto::{ChannelId, NodeId, Notification};
-use tokio::task::AbortHandle;
 
 use crate::driver::Driver;
 pub use crate::driver::events::{EventStream, NodeEvent};
+use crate::io::CallbackTask;
 
 /// Keeps a callback registered until it is dropped.
 #[derive(Debug)]
 #[must_use = "the callback is removed when this is dropped"]
 #[cfg_attr(not(api_check), doc(hidden))]
-pub struct Subscription(AbortHandle);
-
-impl Drop for Subscription {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+pub struct Subscription {
+    _task: CallbackTask,
 }
 
 /// The change that a callback waits for.
@@ -67,7 +63,7 @@ pub(crate) fn watch(
     mut callback: impl FnMut(NodeId) + Send + 'static,
 ) -> Subscription {
     let mut events = driver.subscribe();
-    let task = tokio::spawn(async move {
+    let task = Box::pin(async move {
         while let Some(event) = events.next().await {
             if let NodeEvent::Missed(count) = event {
                 tracing::warn!(count, "a callback was too slow and missed events");
@@ -80,5 +76,5 @@ pub(crate) fn watch(
             }
         }
     });
-    Subscription(task.abort_handle())
+    Subscription { _task: driver.runtime.spawn_callback(task) }
 }

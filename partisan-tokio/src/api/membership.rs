@@ -135,7 +135,8 @@ impl Node {
     }
 
     /// Calls `callback` each time a session with `node` begins, or with any node for `None`
-    /// (`on_up` of Partisan's peer service). Must be called within a tokio runtime.
+    /// (`on_up` of Partisan's peer service). The callback runs on the caller's runtime, and moves to
+    /// the node's runtime if that one ends.
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn on_up(
         &self,

@@ -64,6 +64,10 @@ use crate::types::scheduling::Budget;
 /// When the last handle is dropped, the node shuts down gracefully in the background, as with
 /// [`Node::shutdown`]. If the tokio runtime stops first, the connections close abruptly. Each
 /// running process holds a handle, except the built-in servers for groups and topics.
+///
+/// The node runs on the runtime that started it, and so do the tasks that its methods spawn. Only
+/// your callbacks, broadcast stores and discovery providers run on the runtime that registered them.
+/// They move to the node's runtime if that one ends.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) id: NodeId,

@@ -48,10 +48,12 @@
 mod dns;
 mod file;
 mod host_name;
+mod on_caller;
 mod run;
 
 pub use dns::Dns;
 pub use file::ContactFile;
+pub(crate) use on_caller::place;
 pub use run::Discovery;
 pub(crate) use run::Task;
 

@@ -117,7 +117,8 @@ impl Task {
 
     pub(crate) fn spawn(self) -> Discovery {
         let machine = self.driver.machine.clone();
-        Discovery(Some(tokio::spawn(machine.task(TaskKind::Node, self.run())).abort_handle()))
+        let runtime = self.driver.runtime.clone();
+        Discovery(Some(runtime.spawn(machine.task(TaskKind::Node, self.run())).abort_handle()))
     }
 
     /// Runs until the node has left its cluster or stopped.

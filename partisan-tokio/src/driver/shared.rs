@@ -42,7 +42,7 @@ use crate::io::files::store::{Recovered, StoreFailures};
 use crate::io::files::worker::FileWorker;
 use crate::io::network::protocols::ErlangConnections;
 use crate::io::tls::Tls;
-use crate::io::{Machine, SteadyClock};
+use crate::io::{Machine, NodeRuntime, SteadyClock};
 use crate::types::send_gate::SendGate;
 use crate::types::sync::Mutex;
 use crate::types::watch;
@@ -126,6 +126,7 @@ pub(crate) struct Driver {
     pub(crate) config: Arc<Config>,
     pub(crate) limits: DriverConfig,
     pub(crate) machine: Machine,
+    pub(crate) runtime: NodeRuntime,
     pub(crate) rtt: RttEstimator,
     pub(crate) host_status: HostStatus,
     pub(crate) node_names: NodeNames,
@@ -282,6 +283,7 @@ impl Driver {
             names: Names::of(&core.members()),
             erlang: ErlangConnections::default(),
             machine,
+            runtime: NodeRuntime::current(),
             rtt: core.rtt_estimator(),
             host_status: HostStatus::new(core.supervisor_seed(), DROPS_LATE),
             node_names: core.names(),

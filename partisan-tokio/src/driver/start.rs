@@ -25,7 +25,7 @@ use crate::io::files::claim::Claim;
 use crate::io::files::store::{self, Loaded, Store};
 use crate::io::network::stream::Listener;
 use crate::io::network::{interfaces, reach};
-use crate::io::{NodeActivity, TaskKind, tls};
+use crate::io::{NodeActivity, NodeRuntime, TaskKind, tls};
 use crate::types::error::StartError;
 
 /// A node that has started.
@@ -47,6 +47,9 @@ pub(crate) async fn start(
     manager: impl FnOnce(&NodeOptions) -> Result<Option<Box<dyn Manager>>, ConfigError>,
 ) -> Result<Started, StartError> {
     settings.validate()?;
+    if !NodeRuntime::has_timers() {
+        return Err(StartError::NoTimers);
+    }
     let machine = settings.machine();
     let warnings = settings.warnings();
     let secret_error = settings.secret_error();

@@ -39,6 +39,9 @@ pub enum StartError {
     /// The operating system's random number generator failed.
     #[error("the operating system gave no random numbers: {0}")]
     Random(getrandom::Error),
+    /// The caller is not in a tokio runtime, or that runtime has no timers.
+    #[error("a node needs a tokio runtime with timers; build the runtime with `enable_all()`")]
+    NoTimers,
 }
 
 /// Why a command to a running node failed.

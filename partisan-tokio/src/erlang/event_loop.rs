@@ -25,6 +25,7 @@ use super::inbox;
 use super::mailbox::{Call, Content, Received};
 use super::node::{NodeEvent, View};
 use super::settings::Settings;
+use crate::io::NodeRuntime;
 use crate::io::network::stream::{Listener, Stream};
 use crate::types::send_gate::{Guarded, SendGate};
 use crate::types::watch;
@@ -82,6 +83,7 @@ impl MailboxPause {
 pub(super) struct Requests {
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) send_gate: SendGate,
+    pub(super) runtime: NodeRuntime,
     /// Wakes the senders that wait for a congested send queue or a local mailbox to drain.
     pub(super) drained: Arc<Notify>,
     pub(super) dialect: Dialect,
@@ -121,11 +123,9 @@ impl Requests {
 
     /// Sends an input from synchronous code such as `Drop`. Spawns a task if the queue is full.
     pub(super) fn send_detached(&self, input: Input) {
-        if let Err(mpsc::error::TrySendError::Full(input)) = self.inputs.try_send(input)
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
+        if let Err(mpsc::error::TrySendError::Full(input)) = self.inputs.try_send(input) {
             let inputs = self.inputs.clone();
-            runtime.spawn(async move { inputs.send(input).await });
+            self.runtime.spawn(async move { inputs.send(input).await });
         }
     }
 }

@@ -111,7 +111,7 @@ impl Node {
             None => None,
         };
         let mailbox = self.register(name).await?;
-        tokio::spawn(serve::<I, P>(mailbox, server.clone(), monitor));
+        self.0.requests.runtime.spawn(serve::<I, P>(mailbox, server.clone(), monitor));
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use super::error::StartError;
 use super::event_loop::{EventLoop, Input, Requests, State, accept, accept_shared};
 use super::node::{Node, Running, View};
 use super::settings::Settings;
-use crate::io::{Machine, TaskKind, tls};
+use crate::io::{Machine, NodeRuntime, TaskKind, tls};
 use crate::types::send_gate::SendGate;
 use crate::types::watch;
 
@@ -30,6 +30,7 @@ impl Node {
     /// # Errors
     /// [`StartError`].
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
+        check_runtime()?;
         let bind = |error| StartError::Bind { address: settings.listen, error };
         let name = NodeName::new(&settings.name).map_err(|_| SpecError::Name)?;
         let machine = Machine::new(settings.network.as_ref(), &name);
@@ -69,6 +70,7 @@ impl Node {
         native: &crate::Node,
         settings: Settings,
     ) -> Result<Self, StartError> {
+        check_runtime()?;
         if native.driver.has_stopped() {
             return Err(StartError::NativeStopped);
         }
@@ -112,6 +114,7 @@ impl Node {
         let requests = Requests {
             inputs: inputs.clone(),
             send_gate,
+            runtime: NodeRuntime::current(),
             drained: Arc::default(),
             dialect: settings.dialect,
         };
@@ -137,4 +140,8 @@ impl Node {
         machine.on_start(tokio::spawn(task).abort_handle());
         Ok(Self(Arc::new(running)))
     }
+}
+
+fn check_runtime() -> Result<(), StartError> {
+    NodeRuntime::has_timers().then_some(()).ok_or(StartError::NoTimers)
 }

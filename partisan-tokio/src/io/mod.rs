@@ -12,10 +12,12 @@ mod machine;
 pub(crate) mod network;
 pub(crate) mod priority;
 mod progress;
+mod runtime;
 pub(crate) mod simulated;
 mod steady_clock;
 pub(crate) mod tls;
 
 pub(crate) use machine::Machine;
+pub(crate) use runtime::{CallbackTask, NodeRuntime};
 pub(crate) use simulated::{NodeActivity, TaskKind};
 pub(crate) use steady_clock::SteadyClock;

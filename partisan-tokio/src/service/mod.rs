@@ -319,7 +319,7 @@ impl Service {
 
     /// Not generic, so that the task is compiled in this crate: see [`Boxed`].
     fn spawn_status_reports(&self) {
-        tokio::spawn(self.manager.clone().report(self.node().clone()));
+        self.node().driver.runtime.spawn(self.manager.clone().report(self.node().clone()));
     }
 
     /// Begins the shutdown without waiting for the application's work.

@@ -127,8 +127,8 @@ impl Node {
     }
 
     /// Registers an application store for a handler's broadcasts. The node calls it from a
-    /// dedicated task until the returned registration is dropped. Must be called within a tokio
-    /// runtime.
+    /// dedicated task until the returned registration is dropped. That task runs on the caller's
+    /// runtime, and moves to the node's runtime if that one ends.
     ///
     /// # Errors
     /// [`NodeError::UnknownHandler`]; [`NodeError::NotAStore`] unless the handler is configured
@@ -155,7 +155,7 @@ impl Node {
     }
 
     /// Registers the application's cost oracle. Overlays that optimize their links query it for
-    /// the cost of each link. Must be called within a tokio runtime.
+    /// the cost of each link. It runs where [a store](Node::keep_broadcasts) does.
     ///
     /// # Errors
     /// [`NodeError::Registered`] while another oracle is registered.

@@ -25,6 +25,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use crate::driver::event_loop::LoopEvent;
+use crate::io::{CallbackTask, NodeRuntime};
 use crate::types::sync::Mutex;
 
 /// Queue capacity of a store or oracle for exchanges, cost queries and queries that have timed out.
@@ -112,12 +113,11 @@ pub struct Registration {
     query_handlers: Arc<QueryHandlers>,
     /// `None` for the oracle.
     handler: Option<HandlerId>,
-    task: AbortHandle,
+    _task: CallbackTask,
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.task.abort();
         self.query_handlers.remove(self.handler);
     }
 }
@@ -133,6 +133,7 @@ enum Job {
 /// The registered stores and the registered oracle.
 #[derive(Debug)]
 pub(crate) struct QueryHandlers {
+    runtime: NodeRuntime,
     deadline: Duration,
     /// The core's limit on pending queries to stores.
     max_questions: usize,
@@ -143,7 +144,14 @@ pub(crate) struct QueryHandlers {
 impl QueryHandlers {
     pub(crate) fn new(deadline: Duration, config: &BroadcastConfig) -> Self {
         let max_questions = config.max_questions;
-        Self { deadline, max_questions, stores: Mutex::default(), oracle: Mutex::default() }
+        let runtime = NodeRuntime::current();
+        Self {
+            runtime,
+            deadline,
+            max_questions,
+            stores: Mutex::default(),
+            oracle: Mutex::default(),
+        }
     }
 
     /// Registers a store. Returns `None` if the handler already has one.
@@ -160,10 +168,9 @@ impl QueryHandlers {
         }
         let (sender, jobs) = mpsc::channel(self.max_questions + MAX_EXTRA_JOBS);
         stores.insert(handler, sender);
-        let responder =
-            Responder { name: name.into(), deadline: self.deadline, events, logged_at: None };
-        let task = tokio::spawn(serve_store(store, jobs, responder)).abort_handle();
-        Some(Registration { query_handlers: Arc::clone(self), handler: Some(handler), task })
+        let responder = self.responder(name, events);
+        let task = self.runtime.spawn_callback(Box::pin(serve_store(store, jobs, responder)));
+        Some(Registration { query_handlers: Arc::clone(self), handler: Some(handler), _task: task })
     }
 
     /// Registers the oracle. Returns `None` if one is already registered.
@@ -179,10 +186,14 @@ impl QueryHandlers {
 
         let (sender, jobs) = mpsc::channel(MAX_EXTRA_JOBS);
         *slot = Some(sender);
-        let name = "the cost oracle".into();
-        let responder = Responder { name, deadline: self.deadline, events, logged_at: None };
-        let task = tokio::spawn(serve_oracle(oracle, jobs, responder)).abort_handle();
-        Some(Registration { query_handlers: Arc::clone(self), handler: None, task })
+        let responder = self.responder("the cost oracle", events);
+        let task = self.runtime.spawn_callback(Box::pin(serve_oracle(oracle, jobs, responder)));
+        Some(Registration { query_handlers: Arc::clone(self), handler: None, _task: task })
+    }
+
+    fn responder(&self, name: &str, events: mpsc::Sender<LoopEvent>) -> Responder {
+        let runtime = self.runtime.clone();
+        Responder { name: name.into(), runtime, deadline: self.deadline, events, logged_at: None }
     }
 
     fn remove(&self, handler: Option<HandlerId>) {
@@ -244,6 +255,7 @@ fn default_response(question: &Question) -> Option<Response> {
 #[derive(Clone, Debug)]
 struct Responder {
     name: Arc<str>,
+    runtime: NodeRuntime,
     deadline: Duration,
     events: mpsc::Sender<LoopEvent>,
     /// When a failed merge was last logged.
@@ -283,7 +295,7 @@ impl Responder {
 
     /// Runs a call with a timeout, and catches its panic. Logs a failure and returns `None`.
     async fn run_guarded<T>(&self, what: &'static str, ask: impl Future<Output = T>) -> Option<T> {
-        let outcome = match tokio::time::timeout(self.deadline, catch_panic(ask)).await {
+        let outcome = match self.runtime.timeout(self.deadline, catch_panic(ask)).await {
             Ok(Some(value)) => return Some(value),
             Ok(None) => CallFailure::Panicked,
             Err(_) => CallFailure::TimedOut,

@@ -125,7 +125,7 @@ impl Site {
 
 /// # HTTP
 impl Node {
-    /// Serves `/metrics`, `/health`, `/ready` and a live page at `/` over HTTP.
+    /// Serves `/metrics`, `/health`, `/ready` and a live page at `/` over HTTP, on the node's runtime.
     ///
     /// The endpoints are read-only and have no authentication. Anyone who can reach the address can
     /// read the cluster's node names, addresses and statistics, including some names of topics and
@@ -182,6 +182,10 @@ impl Node {
     /// # Errors
     /// [`StartError`] `AddressInUse`, `Unresolved` or `Bind`.
     pub async fn serve_http(&self, options: HttpOptions) -> Result<HttpServer, StartError> {
+        self.driver.runtime.within(self.start_http(options)).await
+    }
+
+    async fn start_http(&self, options: HttpOptions) -> Result<HttpServer, StartError> {
         let HttpOptions { listen, mut hosts } = options;
         let listeners = bind(std::slice::from_ref(&listen), BACKLOG).await?;
 
