@@ -7,6 +7,7 @@ pub(crate) mod protocols;
 pub(crate) mod reach;
 pub(crate) mod records;
 pub(crate) mod resolve;
+pub(crate) mod send;
 mod socket;
 pub(crate) mod stream;
-pub(super) mod tcp;
+pub(crate) mod tcp;

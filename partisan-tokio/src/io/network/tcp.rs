@@ -1,14 +1,15 @@
-//! TCP sockets that the [helper thread](crate::io::priority) can use while their runtime is too
-//! busy to poll them.
+//! TCP sockets that [raise no SIGPIPE](super::send), and that the
+//! [helper thread](crate::io::priority) can use while their runtime is too busy to poll them.
 
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::send::send;
 use crate::io::priority::or_on_helper_thread;
 
 /// How much the helper thread reads at once. It must zero that much of the buffer for each attempt.
@@ -20,9 +21,22 @@ const MAX_DIRECT_READ: usize = 4 << 10;
 /// thread makes the call anyway. At worst the runtime then reports a spurious readiness event,
 /// which tokio tolerates.
 #[derive(Debug)]
-pub(crate) struct Tcp<S = TcpStream>(pub(in crate::io) S);
+pub(crate) struct Tcp<S = TcpStream>(pub(crate) S);
 
 impl<S: AsRef<TcpStream>> Tcp<S> {
+    /// Like tokio's `poll_write_vectored`, whose `writev` raises SIGPIPE.
+    #[inline]
+    fn poll_send(&self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        let stream = self.0.as_ref();
+        loop {
+            ready!(stream.poll_write_ready(cx))?;
+            match stream.try_io(Interest::WRITABLE, || send(&stream.into(), slices)) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                result => return Poll::Ready(result),
+            }
+        }
+    }
+
     /// Makes a nonblocking system call. Returns `None` if it must be retried later.
     #[cold]
     fn call<T>(&self, call: impl FnOnce(SockRef<'_>) -> io::Result<T>) -> Option<io::Result<T>> {
@@ -61,17 +75,19 @@ impl<S: AsRef<TcpStream> + AsyncWrite + Unpin> AsyncWrite for Tcp<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.0).poll_write(cx, bytes);
-        or_on_helper_thread(polled, cx, || self.call(|socket| socket.send(bytes)))
+        or_on_helper_thread(polled, cx, || {
+            self.call(|socket| send(&socket, &[IoSlice::new(bytes)]))
+        })
     }
 
     #[inline]
     fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let polled = Pin::new(&mut self.0).poll_write_vectored(cx, slices);
-        or_on_helper_thread(polled, cx, || self.call(|socket| socket.send_vectored(slices)))
+        let polled = self.poll_send(cx, slices);
+        or_on_helper_thread(polled, cx, || self.call(|socket| send(&socket, slices)))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -4,10 +4,12 @@ use std::io;
 use std::time::SystemTime;
 
 use futures_util::{StreamExt, stream};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::UnixStream;
 
 use super::events::{Described, describe, describe_roster, reason};
 use super::requests::{EventRow, Reply};
+use crate::io::network::send::send_all;
 use crate::service::text::time;
 use crate::{Node, NodeEvent, NodeName};
 
@@ -16,7 +18,7 @@ use crate::{Node, NodeEvent, NodeName};
 pub(crate) async fn monitor(
     node: &Node,
     reader: &mut (impl AsyncRead + Unpin),
-    writer: &mut (impl AsyncWrite + Unpin),
+    writer: &UnixStream,
 ) -> io::Result<()> {
     let mut events = node.events();
     let with_entries = false;
@@ -65,8 +67,8 @@ fn row(event: Described, about: Option<&NodeName>, reason: Option<&str>) -> Even
     }
 }
 
-async fn send(writer: &mut (impl AsyncWrite + Unpin), reply: &Reply) -> io::Result<()> {
+async fn send(writer: &UnixStream, reply: &Reply) -> io::Result<()> {
     let mut line = serde_json::to_vec(reply)?;
     line.push(b'\n');
-    writer.write_all(&line).await
+    send_all(writer, &line).await
 }

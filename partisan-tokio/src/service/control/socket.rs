@@ -18,12 +18,13 @@ mod unix {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+    use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
     use tokio::net::{UnixListener, UnixStream};
     use tokio::sync::Semaphore;
     use tokio::task::JoinHandle;
 
     use super::{Host, ServiceError};
+    use crate::io::network::send::send_all;
     use crate::service::control::monitor::monitor;
     use crate::service::control::perform::perform;
     use crate::service::control::requests::{MAX_REQUEST_SIZE, Reply, Request};
@@ -145,7 +146,8 @@ mod unix {
     }
 
     async fn serve_client(stream: UnixStream, host: &Host, monitors: &Semaphore) -> io::Result<()> {
-        let (reader, mut writer) = stream.into_split();
+        let (reader, writer) = stream.into_split();
+        let socket = writer.as_ref();
         let mut reader = BufReader::new(reader);
         loop {
             let mut line = Vec::new();
@@ -161,7 +163,7 @@ mod unix {
             let reply = if is_complete {
                 match serde_json::from_slice(&line) {
                     Ok(Request::Monitor) => match monitors.try_acquire() {
-                        Ok(_permit) => return monitor(&host.node, &mut reader, &mut writer).await,
+                        Ok(_permit) => return monitor(&host.node, &mut reader, socket).await,
                         Err(_) => Reply::Error(format!(
                             "{MAX_MONITORS} clients already monitor this node; close one of them"
                         )),
@@ -179,7 +181,7 @@ mod unix {
 
             let mut response = serde_json::to_vec(&reply)?;
             response.push(b'\n');
-            let written = tokio::time::timeout(CLIENT_TIMEOUT, writer.write_all(&response)).await;
+            let written = tokio::time::timeout(CLIENT_TIMEOUT, send_all(socket, &response)).await;
 
             // Stop after the reply, even if the client has not waited for it.
             if should_stop {

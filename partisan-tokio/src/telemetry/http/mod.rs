@@ -28,6 +28,7 @@ use tokio::time::timeout;
 use crate::api::Node;
 use crate::api::events::NodeEvent;
 use crate::io::network::listener::bind;
+use crate::io::network::tcp::Tcp;
 use crate::types::error::StartError;
 use crate::types::sync::Mutex;
 use cache::Cache;
@@ -292,7 +293,7 @@ async fn serve(stream: TcpStream, site: Arc<Site>, on_request: impl Fn()) {
         .keep_alive(false)
         .header_read_timeout(None)
         .max_buf_size(MAX_HEADER_SIZE)
-        .serve_connection(TokioIo::new(stream), service);
+        .serve_connection(TokioIo::new(Tcp(stream)), service);
     // Errors are ignored, because they mean that the client disconnected or did not speak HTTP.
     let _ = timeout(CONNECTION_TIMEOUT, connection).await;
 }
