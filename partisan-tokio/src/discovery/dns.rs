@@ -7,19 +7,15 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{
-    ConnectionConfig, LookupIpStrategy, NameServerConfig, ResolveHosts, ResolverConfig,
-};
-use hickory_resolver::net::{NetError, runtime::TokioRuntimeProvider};
+use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::{Name, RData, Record};
-use hickory_resolver::system_conf::read_system_conf;
 use partisan_proto::types::Host;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Address, Contact};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::name_servers::NameServers;
 use super::{Discover, Discovering, DiscoveryError, Found, MAX_FOUND};
 use crate::io::network::records::Records;
 use crate::io::network::resolve::resolve;
@@ -34,6 +30,9 @@ const TTL_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A host name resolves as it does for every other program on the machine (`getent ahosts`), unless
 /// you set [`Dns::resolvers`]. The name is looked up again when its records' TTL expires, but at
 /// least once per [`Dns::every`] interval.
+///
+/// For SRV records and TTLs, all of the system's name servers are asked at once, and the first
+/// answer wins. A denial counts only if no other server answers within the resolver's timeout.
 #[derive(Clone, Debug)]
 pub struct Dns {
     records: Records,
@@ -77,32 +76,6 @@ impl Dns {
         self
     }
 
-    /// Creates a resolver. Each lookup gets a new one, because the system configuration may change.
-    fn open(&self) -> Result<TokioResolver, NetError> {
-        let provider = TokioRuntimeProvider::default();
-        let mut builder = if self.resolvers.is_empty() {
-            let (mut config, mut options) =
-                read_system_conf().map_err(|error| error.to_string())?;
-            // As in the C library, the host's own domain applies only if there is no search list.
-            if !config.search.is_empty() {
-                config.domain = None;
-            }
-            options.use_hosts_file = ResolveHosts::Always;
-            TokioResolver::builder_with_config(config, provider).with_options(options)
-        } else {
-            let servers = self.resolvers.iter().copied().map(server).collect();
-            let config = ResolverConfig::from_name_servers(servers);
-            let mut builder = TokioResolver::builder_with_config(config, provider);
-            builder.options_mut().use_hosts_file = ResolveHosts::Never;
-            builder
-        };
-        let options = builder.options_mut();
-        options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
-        // Disable the cache, because discovery schedules the next lookup by the TTL itself.
-        options.cache_size = 0;
-        builder.build()
-    }
-
     /// Returns the addresses and their TTL, or a readable error message.
     async fn find(&self) -> Result<Answer, String> {
         match &self.records {
@@ -114,10 +87,14 @@ impl Dns {
     }
 
     async fn query_resolvers(&self) -> Result<Answer, NetError> {
-        let resolver = self.open()?;
+        // Each lookup reads the system's configuration again, because it may change.
+        let servers = match &self.resolvers[..] {
+            [] => NameServers::of_system()?,
+            addresses => NameServers::at(addresses)?,
+        };
         match &self.records {
-            Records::Host(name, port) => addresses(&resolver, name, *port).await,
-            Records::Service(name) => services(&resolver, name).await,
+            Records::Host(name, port) => addresses(&servers, name, *port).await,
+            Records::Service(name) => services(&servers, name).await,
         }
     }
 
@@ -157,14 +134,16 @@ impl Discover for Dns {
 
 type Answer = (OrderedSet<SocketAddr>, Duration);
 
-async fn addresses(resolver: &TokioResolver, name: &str, port: u16) -> Result<Answer, NetError> {
-    let found = resolver.lookup_ip(Name::from_str_relaxed(name)?).await?;
+async fn addresses(servers: &NameServers, name: &str, port: u16) -> Result<Answer, NetError> {
+    let name = Name::from_str_relaxed(name)?;
+    let found = servers.ask(|resolver| resolver.lookup_ip(name.clone())).await?;
     let addresses = found.iter().map(|ip| SocketAddr::new(ip, port)).collect();
     Ok((addresses, min_ttl(found.as_lookup().answers())))
 }
 
-async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetError> {
-    let found = resolver.srv_lookup(Name::from_str_relaxed(name)?).await?;
+async fn services(servers: &NameServers, name: &str) -> Result<Answer, NetError> {
+    let name = Name::from_str_relaxed(name)?;
+    let found = servers.ask(|resolver| resolver.srv_lookup(name.clone())).await?;
     let target = |record: &Record| match &record.data {
         // A target of "." means that the service is not available (RFC 2782).
         RData::SRV(service) if !service.target.is_root() && service.port != 0 => {
@@ -197,9 +176,8 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
                 addresses.extend(ips.iter().map(|ip| SocketAddr::new(*ip, port)));
                 continue;
             }
-            let resolver = resolver.clone();
-            lookups
-                .spawn(async move { self::addresses(&resolver, &target.to_ascii(), port).await });
+            let servers = servers.clone();
+            lookups.spawn(async move { self::addresses(&servers, &target.to_ascii(), port).await });
         }
 
         match lookups.join_next().await {
@@ -224,16 +202,6 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
 fn min_ttl(records: &[Record]) -> Duration {
     let shortest = records.iter().map(|record| record.ttl).min();
     Duration::from_secs(shortest.unwrap_or(0).into())
-}
-
-fn server(address: SocketAddr) -> NameServerConfig {
-    let at = |mut connection: ConnectionConfig| {
-        connection.port = address.port();
-        connection
-    };
-    let connections = vec![at(ConnectionConfig::udp()), at(ConnectionConfig::tcp())];
-    let trust_negative_responses = true;
-    NameServerConfig::new(address.ip(), trust_negative_responses, connections)
 }
 
 /// A readable message for a failed lookup.
