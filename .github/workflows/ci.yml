@@ -13,6 +13,10 @@ on:
 permissions:
   contents: read
 
+env:
+  # For the jobs that deny warnings, because each Rust release adds lints. The other jobs use stable.
+  LINT_TOOLCHAIN: "1.95.0"
+
 concurrency:
   # A push must not wait for the weekly run, which takes hours.
   group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
@@ -28,7 +32,8 @@ jobs:
           # The programs of the releases are taken from the history.
           fetch-depth: 0
           persist-credentials: false
-      - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
+      - run: rustup toolchain install "$LINT_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - run: rustup default "$LINT_TOOLCHAIN"
       - uses: Swatinem/rust-cache@v2
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
@@ -64,7 +69,8 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
+      - run: rustup toolchain install "$LINT_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - run: rustup default "$LINT_TOOLCHAIN"
       - run: .ci/run nightly
         env:
           PARTISAN_DEPLOYMENTS: required
@@ -78,7 +84,8 @@ jobs:
           # The public API is compared with the commit of each release.
           fetch-depth: 0
           persist-credentials: false
-      - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
+      - run: rustup toolchain install "$LINT_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - run: rustup default "$LINT_TOOLCHAIN"
       - uses: Swatinem/rust-cache@v2
       - run: .ci/run api
       - run: .ci/run example

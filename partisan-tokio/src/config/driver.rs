@@ -91,7 +91,8 @@ pub struct DriverConfig {
     pub read_chunk: usize,
     /// How many events are buffered before a slow subscriber misses the oldest. Default 1,024.
     pub event_queue: usize,
-    /// How long a connection is idle before TCP keepalive probes start. Default 30 s.
+    /// How long a connection is idle before TCP keepalive probes start. It is clamped to between 1 s
+    /// and the kernel's maximum, which is about 9 hours on Linux. Default 30 s.
     #[serde(with = "duration_text")]
     pub tcp_timeout: Duration,
     /// Encryption and certificates. In a settings file, this is the top-level `[tls]` table.
