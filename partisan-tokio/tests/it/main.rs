@@ -8,6 +8,7 @@ mod cli;
 mod connections;
 mod examples;
 mod groups;
+mod host;
 mod keyed;
 mod leases;
 mod lifecycle;

@@ -22,7 +22,11 @@ pub struct DnsServer {
 
 impl DnsServer {
     pub async fn start() -> Self {
-        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        Self::start_at("127.0.0.1:0").await
+    }
+
+    pub async fn start_at(address: &str) -> Self {
+        let socket = UdpSocket::bind(address).await.unwrap();
         let address = socket.local_addr().unwrap();
         let zone: Arc<Mutex<Zone>> = Arc::default();
         tokio::spawn(serve(socket, Arc::clone(&zone)));

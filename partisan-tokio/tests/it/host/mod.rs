@@ -1,0 +1,8 @@
+//! A node works inside any host program, whatever its runtimes, signals and name servers.
+
+mod blocking_pool;
+#[cfg(target_os = "linux")]
+mod name_servers;
+mod runtimes;
+#[cfg(target_os = "linux")]
+mod signals;

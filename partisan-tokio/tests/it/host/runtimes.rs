@@ -1,0 +1,199 @@
+//! What a handle starts lives as long as the node, whichever runtime the caller has.
+
+use std::sync::{Arc, mpsc};
+use std::thread::{self, ThreadId};
+use std::time::Duration;
+
+use bytes::Bytes;
+use partisan_proto::config::{HandlerOptions, StoreConfig};
+use partisan_proto::interface::Fetched;
+use partisan_proto::types::{HandlerName, MessageId};
+use partisan_proto::wire::BroadcastMessage;
+use partisan_tokio::discovery::{ContactFile, Discover, Discovering, Found};
+use partisan_tokio::messaging::{BroadcastHandler, HandlerError};
+use partisan_tokio::{Contact, Node, StartError, erlang};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+use crate::support::{DEADLINE, contact, pair_of, settings, simulated_pair, soon, start};
+
+/// A runtime for nodes, which runs on another thread than the test.
+fn node_runtime() -> Runtime {
+    Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
+}
+
+/// The runtime of a synchronous wrapper, which runs on the test's thread during `block_on`.
+fn caller_runtime() -> Runtime {
+    Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+fn start_two(runtime: &Runtime) -> (Node, Node) {
+    runtime.block_on(async { (start("a@127.0.0.1").await, start("b@127.0.0.1").await) })
+}
+
+#[test]
+fn a_runtime_without_timers_fails_the_start() {
+    let runtime = Builder::new_current_thread().enable_io().build().unwrap();
+    let error = runtime.block_on(Node::start(settings("a@127.0.0.1"))).unwrap_err();
+    assert!(matches!(error, StartError::NoTimers), "{error}");
+    assert!(error.to_string().contains("enable_all()"), "{error}");
+
+    let started = runtime.block_on(erlang::Node::start(erlang::Settings::new("a@127.0.0.1")));
+    assert!(matches!(started, Err(erlang::StartError::NoTimers)));
+}
+
+#[test]
+fn discovery_does_not_need_the_runtime_of_its_caller() {
+    let home = node_runtime();
+    let (a, b) = start_two(&home);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("contacts");
+    std::fs::write(&file, b.spec().addresses()[0].to_string()).unwrap();
+
+    let _discovery = caller_runtime().block_on(async { a.discover(ContactFile::new(file)) });
+    home.block_on(a.wait_until(DEADLINE, |view| view.is_connected(b.id()))).unwrap();
+}
+
+/// Reports the thread of each lookup. The first one never completes.
+struct Provider {
+    contact: Contact,
+    threads: UnboundedSender<ThreadId>,
+    is_first: bool,
+}
+
+impl Discover for Provider {
+    fn discover(&mut self) -> Discovering<'_> {
+        Box::pin(async {
+            _ = self.threads.send(thread::current().id());
+            if std::mem::take(&mut self.is_first) {
+                std::future::pending::<()>().await;
+            }
+            Ok(Found { contacts: vec![self.contact.clone()], again: Duration::MAX })
+        })
+    }
+}
+
+#[test]
+fn a_provider_stays_on_the_runtime_of_its_caller_until_that_ends() {
+    let home = node_runtime();
+    let (a, b) = start_two(&home);
+    let (threads, mut lookups) = unbounded_channel();
+    let provider = Provider { contact: contact(&b), threads, is_first: true };
+
+    let caller = caller_runtime();
+    let _discovery = caller.block_on(async { a.discover(provider) });
+    assert_eq!(caller.block_on(soon(lookups.recv())), Some(thread::current().id()));
+    drop(caller);
+    home.block_on(a.wait_until(DEADLINE, |view| view.is_connected(b.id()))).unwrap();
+}
+
+#[test]
+fn a_provider_works_while_the_runtime_of_its_caller_is_not_running() {
+    let home = Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    let (a, b) = home.block_on(simulated_pair());
+    let (threads, mut lookups) = unbounded_channel();
+    let provider = Provider { contact: contact(&b), threads, is_first: false };
+
+    let caller = caller_runtime();
+    let _discovery = caller.block_on(async { a.discover(provider) });
+    assert!(home.block_on(soon(lookups.recv())).is_some());
+}
+
+#[test]
+fn a_callback_stays_on_the_runtime_of_its_caller_until_that_ends() {
+    let home = node_runtime();
+    let (a, b) = start_two(&home);
+    let (threads, mut calls) = unbounded_channel();
+    let report = move |_| _ = threads.send(thread::current().id());
+
+    let caller = caller_runtime();
+    let subscription = caller.block_on(async { a.on_up(None, report) });
+    home.block_on(b.sync_join(contact(&a), DEADLINE)).unwrap();
+    assert_eq!(caller.block_on(soon(calls.recv())), Some(thread::current().id()));
+
+    drop(caller);
+    home.block_on(async {
+        let c = start("c@127.0.0.1").await;
+        c.sync_join(contact(&a), DEADLINE).await.unwrap();
+        assert_ne!(soon(calls.recv()).await.unwrap(), thread::current().id());
+        drop(subscription);
+        assert_eq!(soon(calls.recv()).await, None);
+    });
+}
+
+#[test]
+fn a_removed_callback_does_not_move_to_the_runtime_of_its_node() {
+    let home = node_runtime();
+    let (a, b) = start_two(&home);
+    let (report, calls) = mpsc::channel();
+
+    let caller = caller_runtime();
+    let subscription = caller.block_on(async { a.on_up(None, move |up| _ = report.send(up)) });
+    home.block_on(a.sync_join(contact(&b), DEADLINE)).unwrap();
+    drop((subscription, caller));
+    assert_eq!(calls.recv_timeout(DEADLINE), Err(mpsc::RecvTimeoutError::Disconnected));
+}
+
+/// Reports each merge. The first one waits for a timer of its runtime.
+struct Store {
+    merges: UnboundedSender<()>,
+    is_first: bool,
+}
+
+impl BroadcastHandler for Store {
+    async fn merge(&mut self, _: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
+        _ = self.merges.send(());
+        if std::mem::take(&mut self.is_first) {
+            soon(std::future::pending::<()>()).await;
+        }
+        Ok(true)
+    }
+
+    async fn is_stale(&mut self, _: MessageId, _: Bytes) -> bool {
+        false
+    }
+
+    async fn fetch(&mut self, _: MessageId, _: Bytes) -> Fetched {
+        Fetched::Missing
+    }
+}
+
+#[test]
+fn a_store_survives_the_end_of_its_runtime_during_a_merge() {
+    let [a, b] = ["a@127.0.0.1", "b@127.0.0.1"].map(|name| {
+        let mut settings = settings(name);
+        let handler =
+            HandlerOptions { store: StoreConfig::Application, ..HandlerOptions::default() };
+        settings.config.broadcast.handlers.insert(HandlerName::new("rows").unwrap(), handler);
+        settings
+    });
+    let home = node_runtime();
+    let (a, b) = home.block_on(pair_of(a, b));
+    let (merges, mut merged) = unbounded_channel();
+
+    let caller = caller_runtime();
+    let store = Store { merges, is_first: true };
+    let _registration = caller.block_on(async { a.keep_broadcasts("rows", store) }).unwrap();
+    home.block_on(b.broadcast_bytes("rows", "key".into(), "value".into())).unwrap();
+    caller.block_on(soon(merged.recv())).unwrap();
+    drop(caller);
+    home.block_on(soon(merged.recv())).unwrap();
+}
+
+#[test]
+#[cfg(feature = "http")]
+fn the_http_server_does_not_need_the_runtime_of_its_caller() {
+    use std::io::{Read, Write};
+
+    let home = node_runtime();
+    let node = home.block_on(start("a@127.0.0.1"));
+    let options = partisan_tokio::operations::HttpOptions::new("127.0.0.1:0".parse().unwrap());
+    let server = caller_runtime().block_on(node.serve_http(options)).unwrap();
+
+    let mut client = std::net::TcpStream::connect(server.addresses()[0]).unwrap();
+    client.set_read_timeout(Some(DEADLINE)).unwrap();
+    client.write_all(b"GET /live HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    let mut response = String::new();
+    client.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+}
