@@ -7,11 +7,15 @@ mod events;
 mod overlay;
 mod page;
 mod shards;
+mod standby;
 mod state;
 
 use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Once};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::server::conn::http1;
@@ -21,7 +25,7 @@ use partisan_proto::Address;
 use partisan_proto::driver::queues::Pending;
 use partisan_proto::types::Host;
 use partisan_proto::types::ordered::OrderedMap;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -33,6 +37,7 @@ use crate::types::error::StartError;
 use crate::types::sync::Mutex;
 use cache::Cache;
 use events::Recent;
+use standby::Standby;
 
 /// The maximum number of concurrent connections per listener. At the limit, [`Pending`] chooses
 /// which one to evict.
@@ -126,7 +131,10 @@ impl Site {
 
 /// # HTTP
 impl Node {
-    /// Serves `/metrics`, `/health`, `/ready` and a live page at `/` over HTTP, on the node's runtime.
+    /// Serves `/metrics`, `/health`, `/ready` and a live page at `/` over HTTP.
+    ///
+    /// The server runs on the node's runtime. If the caller has another runtime, that one accepts
+    /// requests too while it runs, so that `/live` answers even if the node's runtime hangs.
     ///
     /// The endpoints are read-only and have no authentication. Anyone who can reach the address can
     /// read the cluster's node names, addresses and statistics, including some names of topics and
@@ -183,12 +191,9 @@ impl Node {
     /// # Errors
     /// [`StartError`] `AddressInUse`, `Unresolved` or `Bind`.
     pub async fn serve_http(&self, options: HttpOptions) -> Result<HttpServer, StartError> {
-        self.driver.runtime.within(self.start_http(options)).await
-    }
-
-    async fn start_http(&self, options: HttpOptions) -> Result<HttpServer, StartError> {
+        let runtime = &self.driver.runtime;
         let HttpOptions { listen, mut hosts } = options;
-        let listeners = bind(std::slice::from_ref(&listen), BACKLOG).await?;
+        let listeners = runtime.within(bind(std::slice::from_ref(&listen), BACKLOG)).await?;
 
         if let Host::Name(name) = listen.host {
             hosts.push(name.to_string());
@@ -207,19 +212,29 @@ impl Node {
 
         let addresses = listeners.iter().filter_map(|listener| listener.local_addr().ok());
         let addresses = addresses.collect();
+        let standbys = Vec::from_iter(listeners.iter().map(|it| Standby::start(it, &site)));
+
+        let _entered = runtime.enter();
         let mut tasks = JoinSet::new();
         let events = self.events();
         let recorded = Arc::clone(&site);
         tasks.spawn(async move { recorded.recent.record(&recorded.node, events).await });
-        for listener in listeners {
-            tasks.spawn(accept(listener, Arc::clone(&site)));
+        for (listener, standby) in listeners.into_iter().zip(standbys) {
+            let site = Arc::clone(&site);
+            tasks.spawn(async move {
+                accept(|cx| listener.poll_accept(cx), site).await;
+                drop(standby);
+            });
         }
         Ok(HttpServer { addresses, tasks })
     }
 }
 
 /// Accepts connections until the node has stopped.
-async fn accept(listener: TcpListener, site: Arc<Site>) {
+async fn accept(
+    poll_accept: impl Fn(&mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>>,
+    site: Arc<Site>,
+) {
     let pending = Arc::new(Mutex::new(Pending::default()));
     let mut tasks = JoinSet::new();
     let mut open = OrderedMap::new();
@@ -237,7 +252,7 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
                 }
                 continue;
             }
-            accepted = listener.accept() => accepted,
+            accepted = poll_fn(&poll_accept) => accepted,
         };
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,

@@ -187,13 +187,18 @@ fn the_http_server_does_not_need_the_runtime_of_its_caller() {
 
     let home = node_runtime();
     let node = home.block_on(start("a@127.0.0.1"));
-    let options = partisan_tokio::operations::HttpOptions::new("127.0.0.1:0".parse().unwrap());
-    let server = caller_runtime().block_on(node.serve_http(options)).unwrap();
+    for has_ended in [true, false] {
+        let options = partisan_tokio::operations::HttpOptions::new("127.0.0.1:0".parse().unwrap());
+        let caller = caller_runtime();
+        let server = caller.block_on(node.serve_http(options)).unwrap();
+        let _not_running = (!has_ended).then_some(caller);
 
-    let mut client = std::net::TcpStream::connect(server.addresses()[0]).unwrap();
-    client.set_read_timeout(Some(DEADLINE)).unwrap();
-    client.write_all(b"GET /live HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-    let mut response = String::new();
-    client.read_to_string(&mut response).unwrap();
-    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        let mut client = std::net::TcpStream::connect(server.addresses()[0]).unwrap();
+        client.set_read_timeout(Some(DEADLINE)).unwrap();
+        client.write_all(b"GET /live HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        home.block_on(soon(server.close()));
+    }
 }
