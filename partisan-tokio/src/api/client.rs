@@ -5,7 +5,6 @@ use futures_util::FutureExt;
 use partisan_proto::processes::client::{Request, ServiceError};
 use partisan_proto::types::{CallError, Failure, Target};
 use partisan_proto::{Duration, ProcessId};
-use tokio::runtime::Handle;
 use tokio::task::coop;
 
 use crate::types::boxed::Boxed;
@@ -93,10 +92,8 @@ impl Drop for WithdrawOnDrop<'_> {
             _ = node.send_bytes_to(server, payload, &SendOptions::default()).await;
         }));
         // Try to send immediately, so that the withdrawal precedes the caller's next request.
-        if send.as_mut().now_or_never().is_none()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            runtime.spawn(send);
+        if send.as_mut().now_or_never().is_none() {
+            self.0.driver.runtime.spawn(send);
         }
     }
 }
