@@ -66,7 +66,7 @@ impl Model {
             Step::Change(..) => {}
             Step::Closed(route) => {
                 for call in self.calls_where(|call| call.route == Some(route)) {
-                    self.lose(call.address);
+                    self.lose(call.address, CallError::NoConnection);
                 }
             }
             Step::Flush => self.flush(),
@@ -184,9 +184,9 @@ impl Model {
         self.outside.effects.extend(outcome.map(|outcome| Effect::Outcome(request, outcome)));
     }
 
-    fn lose(&mut self, address: ReplyTo) {
+    fn lose(&mut self, address: ReplyTo, error: CallError) {
         if self.take(address).is_some() && address.node == ME {
-            let lost = Effect::Outcome(address.request, Err(CallError::NoConnection));
+            let lost = Effect::Outcome(address.request, Err(error));
             self.outside.effects.push(lost);
         }
     }
@@ -201,7 +201,10 @@ impl Model {
                 self.send(route, reply(header.request, Err(Failure::AnswerTooLarge)));
             }
             (Err(_), Frame::Reply { .. }) => self.counters.unsent += 1,
-            (Err(_), Frame::Request { header, .. }) => self.lose(address(ME, header.request)),
+            (Err(_), Frame::Request { header, .. }) => {
+                let unsent = CallError::NotSent(CommandError::LaneDown(route.peer));
+                self.lose(address(ME, header.request), unsent);
+            }
             _ => {}
         }
     }

@@ -36,7 +36,8 @@ pub struct CallConfig {
     ///
     /// It applies to each server that exits after the node has begun to stop its processes. A
     /// request that the server has stored or postponed may have had effects, so it still fails with
-    /// the exit reason. So do system requests and streams.
+    /// the exit reason. So do streams, and a call of a process that looks like a chunk of one:
+    /// it has no timeout, and the seventh and eighth bytes of its payload are zero.
     pub refuse_queued_at_shutdown: bool,
 }
 

@@ -49,11 +49,14 @@ pub struct ProcessConfig {
     /// calls [`finish_startup`](crate::Node::finish_startup) on its driver, as `Service::run` does, or
     /// when the node begins to shut down. What is left then gets the answer for an unknown name.
     ///
-    /// - A call keeps its deadline, and is dropped if its caller stops waiting.
+    /// - A call keeps its deadline, and is dropped if its caller stops waiting. An `rpc_cast` stays, like
+    ///   any function call without a timeout.
+    /// - All items of a name are released at once, so the limits of its mailbox and of running functions
+    ///   can still refuse calls.
     /// - The library's names, aliases, acknowledged and monotonic messages, and whatever the node
     ///   sends to itself are never held.
     /// - The node holds up to 64 MiB for up to 4,096 names, and counts at least 1 KiB for each item.
-    ///   Beyond that, the name with the most mail loses its newest items. Its monitors then fire and its
+    ///   Beyond that, the name with the longest queue loses its newest items. Its monitors then fire and its
     ///   calls fail, with `NoProcess`, until it is registered. It still gets its older messages.
     pub hold_until_started: bool,
 }

@@ -146,10 +146,12 @@ impl Parts<'_> {
     }
 
     fn serve_released(&mut self, cx: &mut Context<'_>, request: EarlyRequest) {
+        let is_cast = request.is_cast();
         let EarlyRequest { peer, connection, mut header, payload, arrived_at, ticket } = request;
         // The caller already has its error if the request has expired or its lane has closed.
         let has_time_left = header.shorten_timeout(cx.now.since(arrived_at));
-        if !has_time_left || self.transport.connections.peer_of(connection) != Some(peer) {
+        let is_open = self.transport.connections.peer_of(connection) == Some(peer);
+        if !(is_cast || has_time_left && is_open) {
             return;
         }
 

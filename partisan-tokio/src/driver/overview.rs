@@ -178,6 +178,10 @@ impl Actor for Inspected {
         false
     }
 
+    fn dequeues_requests(&self) -> bool {
+        self.server.lock().dequeues_requests()
+    }
+
     fn is_waiting(&self) -> bool {
         self.server.lock().is_waiting()
     }

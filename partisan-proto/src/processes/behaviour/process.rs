@@ -320,8 +320,10 @@ impl<E: Engine> Behaviour<E> {
     #[inline]
     fn dispatch(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         if let Some((reply_to, request)) = Self::system_request(&input) {
-            // System requests are never shed, so the result is ignored.
-            cx.take_request(reply_to, Take::Exempt);
+            // A system request is never shed, but a shutdown may have refused it.
+            if !cx.take_request(reply_to, Take::Exempt) {
+                return;
+            }
             return match request {
                 Ok(request) => self.on_system_request(cx, reply_to, request),
                 Err(_) => self.refuse(cx, reply_to, None),
@@ -586,6 +588,10 @@ impl<E: Engine> Actor for Behaviour<E> {
     #[inline]
     fn running_handler(&self) -> Option<u64> {
         self.progress().0
+    }
+
+    fn dequeues_requests(&self) -> bool {
+        true
     }
 
     fn only_supervises(&self) -> bool {

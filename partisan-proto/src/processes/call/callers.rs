@@ -16,7 +16,7 @@ use super::queue::{ServerQueue, Serving, Take, Turn};
 use super::trace::Handlers;
 use super::wait::Wait;
 use crate::interface::declaration::is_service;
-use crate::types::ordered::OrderedMap;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, ProcessName, ReplyTo, Serial, TraceParent};
 
 /// An actor's access to the call tables of a multi-threaded driver; for drivers. See
@@ -46,6 +46,8 @@ pub(crate) struct Callers {
     /// The actor buffers requests internally, so it checks each for expiry itself when it dequeues
     /// it.
     pub(crate) is_deferring: bool,
+    /// See [`Actor::dequeues_requests`](crate::processes::Actor::dequeues_requests).
+    pub(crate) dequeues_all: bool,
     /// The node is shutting down, and the actor exits as soon as its running handler has finished.
     pub(crate) is_finishing: bool,
     pub(crate) handlers: Handlers,
@@ -67,6 +69,8 @@ struct Copied {
     queue: ServerQueue,
     /// The requests that the actor has dequeued, until its host collects them.
     taken: Option<Vec<ReplyTo>>,
+    /// The queued requests that a shutdown has refused.
+    refused: OrderedSet<ReplyTo>,
     atomic_counters: Arc<AtomicCounters>,
 }
 
@@ -77,6 +81,8 @@ pub(crate) struct EndedRequest {
     pub(crate) request: ReplyTo,
     /// When the caller stopped waiting. `None` if the call got a reply.
     pub(super) abandoned_at: Option<Instant>,
+    /// Whether a shutdown has refused the request, so that the server must skip it.
+    pub(super) is_refused: bool,
 }
 
 impl Callers {
@@ -88,6 +94,7 @@ impl Callers {
         Self {
             serving,
             is_deferring: false,
+            dequeues_all: false,
             is_finishing: false,
             handlers,
             source: Source::Unknown,
@@ -117,7 +124,8 @@ impl Callers {
             let waits = OrderedMap::new();
             let queue = ServerQueue::default();
             let atomic_counters = Arc::clone(atomic_counters);
-            let copied = Copied { waits, queue, taken: None, atomic_counters };
+            let copied =
+                Copied { waits, queue, taken: None, refused: OrderedSet::new(), atomic_counters };
             self.source = Source::Copied(Box::new(copied));
         }
         let Source::Copied(copied) = &mut self.source else { return true };
@@ -135,11 +143,13 @@ impl Callers {
         copied.taken.replace(Vec::new()).unwrap_or_default()
     }
 
-    pub(crate) fn on_end(&mut self, &EndedRequest { request, abandoned_at, .. }: &EndedRequest) {
+    pub(crate) fn on_end(&mut self, ended: &EndedRequest) {
+        let &EndedRequest { request, abandoned_at, is_refused, .. } = ended;
         if let Source::Copied(copied) = &mut self.source
             && let Some((wait, _)) = copied.waits.remove(&request)
         {
             copied.queue.on_end(request, &wait, abandoned_at);
+            copied.refused.extend(is_refused.then_some(request));
         }
     }
 
@@ -157,8 +167,9 @@ impl Callers {
         match &mut self.source {
             Source::Unknown => (Turn::Begin(None), None),
             Source::Shared(callers) => callers.take_request(request, me, serving),
+            Source::Copied(copied) if copied.refused.contains(request) => (Turn::Skip, None),
             Source::Copied(copied) => {
-                let Copied { waits, queue, taken, atomic_counters } = &mut **copied;
+                let Copied { waits, queue, taken, atomic_counters, .. } = &mut **copied;
                 taken.iter_mut().for_each(|taken| taken.push(*request));
                 let (wait, trace) =
                     waits.get_mut(request).map(|(wait, trace)| (wait, *trace)).unzip();

@@ -115,10 +115,17 @@ impl<D: CallDriver> Calls<D> {
 }
 
 /// Whether a request has the form of a stream's opening, or of a chunk, which may be a merged one. The
-/// errors of those calls end their streams, so a shutdown does not change them.
+/// errors of those calls end their streams, so a shutdown does not change them. A chunk addresses its process
+/// by identifier and has an ordering key; `may_be_chunk` says whether that is possible.
 #[inline]
-pub(super) fn is_of_stream(caller: Serial, limit: Limit, payload: &[u8]) -> bool {
+pub(super) fn is_of_stream(
+    caller: Serial,
+    may_be_chunk: bool,
+    limit: Limit,
+    payload: &[u8],
+) -> bool {
     let is_chunk = limit == Limit::Exempt
+        && may_be_chunk
         && caller != Serial::NODE
         && matches!(payload.get(6..8), Some([0, 0 | 0x80]));
     is_chunk || payload.starts_with(STREAM_OPENING)

@@ -157,7 +157,7 @@ impl<C> CallTable<C> {
 
     /// The error of a call whose connection has closed.
     pub(super) fn error_of_lost(&self, address: &ReplyTo) -> CallError {
-        let call = self.open.get(address).filter(|call| !call.wait.is_of_stream);
+        let call = self.open.get(address).filter(|call| !call.wait.keeps_error);
         match call.and_then(|call| call.route) {
             Some(route) if self.ledger.was_never_begun(route, address) => {
                 CallError::NotSent(CommandError::Disconnected(route.peer))
@@ -173,7 +173,7 @@ impl<D: CallDriver> Calls<D> {
     pub(super) fn fail_unsent(&mut self, route: CallRoute, request: &Outgoing) {
         let error = self.0.table().error_of_lost(&request.address);
         let error = match error {
-            CallError::NoConnection if !request.wait.is_of_stream => {
+            CallError::NoConnection if !request.wait.keeps_error => {
                 CallError::NotSent(self.why_unsent(route.peer))
             }
             error => error,
@@ -228,6 +228,6 @@ mod tests {
         crate::wire::encode(&go_away.to_frame(), &mut bytes);
         let hex: alloc::string::String =
             bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect();
-        assert_eq!(hex, "GOLDEN");
+        assert_eq!(hex, "0000001d08000d00ffffffffffffffffff0100009cfdf1c5c8bf92964401040203");
     }
 }

@@ -24,7 +24,7 @@
 //!
 //! A node that shuts down gracefully ends each lane with a list of its unanswered requests, like the
 //! `GOAWAY` of HTTP/2. The other calls on that lane were never begun, so they fail with
-//! [`CallError::NotSent`]. Streams keep their usual errors.
+//! [`CallError::NotSent`]. Streams and the library's services keep their usual errors.
 //!
 //! **Deadline propagation and load shedding.** A request carries its remaining time. A server skips
 //! a request that has expired or was withdrawn, and its node does not send a reply to such a

@@ -47,6 +47,8 @@ pub(crate) enum Take {
     Exempt,
     /// The server puts a dequeued request back, and takes it again later.
     Postponed,
+    /// An actor that wraps a behavior gets the request. It stays queued, but may have effects from now on.
+    Seen,
 }
 
 /// The admission decision for a request that a server has dequeued; for drivers.
@@ -135,6 +137,10 @@ impl ServerQueue {
                 if let Some(wait) = wait {
                     wait.stage = Stage::Postponed;
                 }
+                Turn::Begin(None)
+            }
+            wait if serving.take == Take::Seen => {
+                wait.into_iter().for_each(|wait| wait.keeps_error = true);
                 Turn::Begin(None)
             }
             // The fast path for most local calls, which avoids reading the clock.

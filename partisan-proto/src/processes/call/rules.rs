@@ -79,6 +79,7 @@ impl<D: CallDriver> Calls<D> {
         let mut wait =
             Wait::new(Some(self.0.now()), if is_built_in(&to) { Limit::Exempt } else { limit });
         let purpose = Purpose::of(&to, &payload);
+        let may_be_chunk = matches!(to, ServerAt::Process(_));
         let servant = self.find(to);
         let server = servant.as_ref().and_then(process_of);
         let fault = servant.is_none().then_some(CallError::Failed(Failure::NoProcess));
@@ -89,7 +90,8 @@ impl<D: CallDriver> Calls<D> {
         let fault = fault.or_else(|| is_refused.then_some(CallError::Failed(Failure::Overloaded)));
         wait.is_of_library = purpose.is_of_library(&table, server);
         wait.may_be_system = may_be_system(&payload);
-        wait.is_of_stream = is_of_stream(request.owner, limit, &payload);
+        wait.keeps_error =
+            wait.is_of_library || is_of_stream(request.owner, may_be_chunk, limit, &payload);
         let call = OpenCall { caller: None, route: Some(route), server, deadline: None, wait };
         let begun = table.begin(reply_to, call, fault, is_for_library);
         drop(table);
@@ -268,25 +270,22 @@ impl<D: CallDriver> Calls<D> {
 
         made.into_iter().for_each(|request| self.abandon(request));
         for reply_to in served {
-            let failure = match self.is_refused_at_exit(process, &reply_to) {
-                true => Failure::Overloaded,
-                false => Failure::Exited(reason.clone()),
-            };
-            self.reply(reply_to, Err(failure));
+            self.fail_served(reply_to, reason);
         }
         self.0.table().forget_server(process);
     }
 
-    /// Whether a server has exited during a shutdown without dequeuing this request, and the settings
-    /// ask to tell its caller so.
-    fn is_refused_at_exit(&mut self, server: Serial, request: &ReplyTo) -> bool {
-        let can_refuse = self.0.table().can_refuse(request);
-        can_refuse
-            && (self.0.is_queued(request) || self.0.table().close_queue_before(server, request))
+    /// Fails a request whose server has exited, or serves its caller no more.
+    fn fail_served(&mut self, request: ReplyTo, reason: &ExitReason) {
+        let is_queued_in_host = self.0.is_queued(&request);
+        let is_refused = self.0.table().refuse_if_queued(&request, is_queued_in_host);
+        let failure =
+            if is_refused { Failure::Overloaded } else { Failure::Exited(reason.clone()) };
+        self.reply(request, Err(failure));
     }
 
     /// Makes a spared parent serve only its own node. Later requests from peers fail with `Overloaded`. The
-    /// open ones may have run, so they fail as if the process had exited with its helper.
+    /// open ones fail as if the process had exited with its helper.
     #[doc(hidden)]
     pub fn refuse_peers(&mut self, process: Serial) {
         let me = self.0.instance().node;
@@ -298,7 +297,7 @@ impl<D: CallDriver> Calls<D> {
         drop(table);
 
         for reply_to in served {
-            self.reply(reply_to, Err(Failure::Exited(ExitReason::Shutdown)));
+            self.fail_served(reply_to, &ExitReason::Shutdown);
         }
     }
 
@@ -384,11 +383,13 @@ impl<D: CallDriver> Calls<D> {
         }
 
         let mut wait = Wait { chunk_sender, can_spread, ..Wait::new(Some(now), limit) };
-        wait.is_of_stream = is_of_stream(request.owner, limit, &payload);
         let is_for_library = is_of_library(&to);
         let purpose = Purpose::of(&to, &payload);
         wait.is_of_library = purpose != Purpose::Other
             && purpose.is_of_library(&self.0.table(), Some(request.owner));
+        let may_be_chunk = matches!(to, ServerAt::Process(_)) && lane.key.is_some();
+        wait.keeps_error =
+            wait.is_of_library || is_of_stream(request.owner, may_be_chunk, limit, &payload);
         let mut outgoing = Outgoing { address, message: CallMessage::Request(to, payload), wait };
         self.add_trace(node, lane, &mut outgoing);
 
@@ -432,7 +433,8 @@ impl<D: CallDriver> Calls<D> {
         caller: D::Caller,
     ) {
         wait.may_be_system = may_be_system(&payload);
-        wait.is_of_stream = is_of_stream(request.owner, wait.limit, &payload);
+        let may_be_chunk = true;
+        wait.keeps_error = is_of_stream(request.owner, may_be_chunk, wait.limit, &payload);
         let reply_to = self.address(request);
         let server = process_of(&servant);
         let fault = (server == Some(request.owner)).then_some(CallError::CallingItself);

@@ -42,6 +42,7 @@ struct SlottedCall<C> {
     timeout_nanos: Option<NonZeroU64>,
     may_be_system: bool,
     is_taken: bool,
+    is_seen: bool,
 }
 
 impl<C> Default for CallSlot<C> {
@@ -87,6 +88,7 @@ impl<C> CallSlot<C> {
             timeout_nanos,
             may_be_system,
             is_taken: false,
+            is_seen: false,
         });
         self.uncounted += 1;
         Ok(())
@@ -106,6 +108,10 @@ impl<C> CallSlot<C> {
             .call
             .as_mut()
             .filter(|call| call.request == request && serving.take != Take::Postponed)?;
+        if serving.take == Take::Seen {
+            call.is_seen = true;
+            return Some(Turn::Begin(None));
+        }
         call.is_taken = true;
         Some(Turn::Begin(call.timeout()))
     }
@@ -155,6 +161,7 @@ impl<C> CallTable<C> {
         let wait = Wait {
             stage: if call.is_taken { Stage::Taken(Duration::ZERO) } else { Stage::Queued },
             may_be_system: call.may_be_system,
+            keeps_error: call.is_seen,
             ..Wait::new(None, timeout.into())
         };
         let address = ReplyTo { node: me.node, birth: me.incarnation, request: call.request };
@@ -239,7 +246,7 @@ mod tests {
         #[test]
         fn an_adopted_call_behaves_like_one_that_was_made_in_the_table(
             timeout in proptest::option::of((1..9_u64).prop_map(Duration::from_secs)),
-            takes in proptest::collection::vec(prop::sample::select(&[Take::First, Take::Exempt, Take::Postponed][..]), 0..3),
+            takes in proptest::collection::vec(prop::sample::select(&[Take::First, Take::Exempt, Take::Postponed, Take::Seen][..]), 0..3),
             waited in 0..10_u64,
         ) {
             let [mut direct, mut adopting] = [(); 2].map(|()| CallTable::<u8>::with_expiry(CallConfig::default()));

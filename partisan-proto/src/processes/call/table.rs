@@ -57,9 +57,9 @@ pub struct CallTable<C> {
     pub(super) stream_senders: OrderedSet<Serial>,
     /// The processes that serve only their own node.
     pub(super) local_only: OrderedSet<Serial>,
-    /// The servers that have exited with queued requests, which were refused. `None` unless the node
-    /// is shutting down with `refuse_queued_at_shutdown`.
-    closed_queues: Option<OrderedSet<Serial>>,
+    /// The queued requests that the shutdown has refused. `None` unless the node is shutting down with
+    /// `refuse_queued_at_shutdown`.
+    refused: Option<OrderedSet<ReplyTo>>,
     /// The trace contexts of the open calls that this node serves. Most calls have none.
     traces: OrderedMap<ReplyTo, TraceParent>,
 }
@@ -119,7 +119,7 @@ impl<C> CallTable<C> {
             of_library: OrderedSet::new(),
             stream_senders: OrderedSet::new(),
             local_only: OrderedSet::new(),
-            closed_queues: None,
+            refused: None,
             traces: OrderedMap::new(),
         }
     }
@@ -146,11 +146,11 @@ impl<C> CallTable<C> {
         (server, serving): (Serial, Serving),
         now: impl FnOnce() -> Instant,
     ) -> Turn {
-        let Queues::Here(queues) = &mut self.queues else { return Turn::Begin(None) };
-        // Race: a process that has been ended can go on until its thread yields.
-        if self.closed_queues.as_ref().is_some_and(|closed| closed.contains(&server)) {
+        // A spared parent goes on, and so does an ended process until its thread yields.
+        if self.is_refused_by_shutdown(request) {
             return Turn::Skip;
         }
+        let Queues::Here(queues) = &mut self.queues else { return Turn::Begin(None) };
         let request = (request, self.open.get_mut(request).map(|call| &mut call.wait));
         with_queue(queues, server, |queue| queue.take(request, serving, &self.atomic_counters, now))
     }
@@ -225,26 +225,26 @@ impl<C> CallTable<C> {
     #[doc(hidden)]
     pub fn on_stopping(&mut self) {
         if self.limits.refuse_queued_at_shutdown {
-            self.closed_queues.get_or_insert_default();
+            self.refused.get_or_insert_default();
         }
     }
 
-    /// Whether a request that its exited server has left open may be refused, if it was never dequeued.
-    pub(super) fn can_refuse(&self, request: &ReplyTo) -> bool {
-        let is_plain = |call: &OpenCall<C>| !call.wait.may_be_system && !call.wait.is_of_stream;
-        self.closed_queues.is_some() && self.open.get(request).is_some_and(is_plain)
+    /// Returns whether a shutdown refuses this request, which its server then never begins.
+    /// `is_queued_in_host` says that a host knows that it has not been dequeued.
+    pub(super) fn refuse_if_queued(&mut self, request: &ReplyTo, is_queued_in_host: bool) -> bool {
+        let (Some(refused), Some(call)) = (&mut self.refused, self.open.get(request)) else {
+            return false;
+        };
+        let is_queued_here = matches!(self.queues, Queues::Here(_))
+            && matches!(call.wait.stage, Stage::Queued | Stage::Counted);
+        let is_refused = (is_queued_here || is_queued_in_host) && !call.wait.keeps_error;
+        refused.extend(is_refused.then_some(*request));
+        is_refused
     }
 
-    /// Whether this table knows that a server has not dequeued a request. If so, that server can
-    /// dequeue nothing any more.
-    pub(super) fn close_queue_before(&mut self, server: Serial, request: &ReplyTo) -> bool {
-        let stage = self.open.get(request).map(|call| call.wait.stage);
-        let is_queued = matches!(self.queues, Queues::Here(_))
-            && matches!(stage, Some(Stage::Queued | Stage::Counted));
-        if let Some(closed) = self.closed_queues.as_mut().filter(|_| is_queued) {
-            closed.insert(server);
-        }
-        is_queued
+    #[inline]
+    fn is_refused_by_shutdown(&self, request: &ReplyTo) -> bool {
+        self.refused.as_ref().is_some_and(|refused| refused.contains(request))
     }
 
     /// Drops all open calls and their callers without an outcome, because the node has stopped.
@@ -475,7 +475,8 @@ impl<C> CallTable<C> {
                 });
             }
             (Queues::InHost(ended), Some(server)) => {
-                ended.push(EndedRequest { server, request: *address, abandoned_at });
+                let is_refused = self.refused.as_ref().is_some_and(|it| it.contains(address));
+                ended.push(EndedRequest { server, request: *address, abandoned_at, is_refused });
             }
             _ => {}
         }

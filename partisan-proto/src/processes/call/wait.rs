@@ -22,8 +22,9 @@ pub(crate) struct Wait {
     pub(super) is_of_library: bool,
     /// Whether the payload that this node sends ends in a trace context.
     pub(super) is_traced: bool,
-    /// Whether the request looks like the opening or a chunk of a stream.
-    pub(super) is_of_stream: bool,
+    /// Whether a shutdown must not report the call as unbegun: it belongs to a stream or to a library
+    /// service, which have their own recovery, or a wrapper has seen it.
+    pub(super) keeps_error: bool,
     /// Whether the request may take any lane of its channel.
     pub(super) can_spread: bool,
     /// Set if the request is the chunk of a stream.
@@ -68,7 +69,7 @@ impl Wait {
             may_be_system,
             is_of_library,
             is_traced,
-            is_of_stream: false,
+            keeps_error: false,
             can_spread: false,
             chunk_sender: None,
         }

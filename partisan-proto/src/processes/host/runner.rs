@@ -96,6 +96,8 @@ impl<A: Actor + ?Sized> Runner<A> {
     pub fn new(actor: Box<A>, me: ProcessId, name: Option<&ProcessName>) -> Self {
         let (takes_runs, is_keyed_server) =
             caught(|| (actor.takes_runs(), actor.is_keyed_server())).unwrap_or_default();
+        let mut callers = Callers::new(name);
+        callers.dequeues_all = caught(|| actor.dequeues_requests()).unwrap_or_default();
         let output = Output::new(me, name);
         let is_waiting = false;
         let backlog = 0;
@@ -115,7 +117,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             is_waiting,
             backlog,
             running_handler: None,
-            callers: Callers::new(name),
+            callers,
         }
     }
 

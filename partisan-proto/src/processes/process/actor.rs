@@ -125,6 +125,13 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         false
     }
 
+    /// Whether the actor buffers each request, and reports when it begins one. Only the library's
+    /// behaviors do. An actor that wraps one may act on a request before that.
+    #[doc(hidden)]
+    fn dequeues_requests(&self) -> bool {
+        false
+    }
+
     /// Names the process for operators (`proc_lib:set_label/1`). The driver asks once, before the
     /// start. By default it is the name of the type.
     fn label(&self) -> Cow<'static, str> {

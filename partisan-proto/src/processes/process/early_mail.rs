@@ -201,7 +201,7 @@ impl EarlyMail {
 
         let item = self.remove(&name, newest)?;
         if was_open {
-            self.release_where(&name, &|item| item.key().is_some());
+            self.release_where(&name, &|item| !item.is_one_way());
         }
         self.released.push_back(item);
         Some(())
@@ -250,8 +250,14 @@ impl Early {
         (!is_of_library).then(|| Addressee { name: name.into(), is_function })
     }
 
+    /// Whether its sender awaits nothing that could hide a loss.
+    const fn is_one_way(&self) -> bool {
+        matches!(self, Self::Message(_) | Self::Signal(_, ProcessMessage::Exit { .. }))
+    }
+
     fn key(&self) -> Option<Cancelable> {
         match self {
+            Self::Request(request) if request.is_cast() => None,
             Self::Request(request) => {
                 let mut header = request.header.clone();
                 header.take_timeout();
@@ -285,6 +291,15 @@ impl Early {
             *destination = copy;
         }
         self
+    }
+}
+
+impl EarlyRequest {
+    /// Whether this may be an `rpc_cast`. It runs however late it is, although its sender withdraws it
+    /// after a timeout, or has gone.
+    pub(crate) fn is_cast(&self) -> bool {
+        matches!(self.header.to, ServerAt::Function(_))
+            && self.header.clone().take_timeout() == Some(None)
     }
 }
 

@@ -54,8 +54,14 @@ impl<'a> ActorContext<'a> {
     #[inline]
     pub(crate) fn admits(&mut self, input: &Input) -> bool {
         self.deadline = None;
-        if self.callers.as_ref().is_none_or(|callers| callers.is_deferring) {
-            return true;
+        let Some(callers) = &self.callers else { return true };
+        if callers.is_deferring {
+            return match input {
+                Input::Request { reply_to, .. } if !callers.dequeues_all => {
+                    self.turn(reply_to, Take::Seen).0 != Turn::Skip
+                }
+                _ => true,
+            };
         }
         self.end_handler();
         match input {

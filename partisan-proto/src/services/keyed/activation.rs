@@ -627,6 +627,10 @@ impl Actor for KeyedProcess {
         self.server.as_ref().is_some_and(|server| server.stops_its_children())
     }
 
+    fn dequeues_requests(&self) -> bool {
+        true
+    }
+
     fn is_keyed_server(&self) -> bool {
         true
     }

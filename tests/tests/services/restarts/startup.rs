@@ -105,6 +105,29 @@ fn a_held_call_keeps_its_deadline() {
 }
 
 #[test]
+fn a_held_rpc_cast_runs_after_its_timeout_and_after_its_sender_has_stopped() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let cluster = cluster_with(&simulation, 2, with_both_options(Config::default())).await?;
+        for (number, timeout) in [(1_u32, SECOND), (2, MINUTE)] {
+            cluster.node(0).rpc_cast(cluster.node(1).id(), "late", &number, timeout).await?;
+        }
+        pass(2 * SECOND).await;
+        cluster.node(0).shutdown().await;
+
+        let runs = Runs::default();
+        let log = runs.clone();
+        cluster.node(1).register_function("late", move |number: u32| {
+            log.add(number);
+            async { Ok::<_, ()>(()) }
+        })?;
+        pass(SECOND).await;
+        assert_eq!(runs.list(), [1, 2]);
+        assert_eq!(cluster.node(1).calls_under_way().await?, (0, 0));
+        Ok(())
+    });
+}
+
+#[test]
 fn a_shutdown_answers_the_held_calls() {
     Sweep::new(0..1).once().run(async |simulation| -> Outcome {
         let cluster = cluster_with(&simulation, 2, with_both_options(Config::default())).await?;

@@ -118,7 +118,7 @@ fn a_stream_keeps_its_error() {
     let chunk = Bytes::from_static(&[0; 9]);
     for (number, payload) in [(1, Bytes::from_static(STREAM_OPENING)), (2, chunk)] {
         let server = process(pid(1, 2));
-        let lane = Lane::default();
+        let lane = Lane { key: Some(1), ..Lane::default() };
         act(&mut net, 0, 1, ProcessAct::Call { number, server, payload, timeout: None, lane });
     }
     shut_down(&mut net);

@@ -46,8 +46,11 @@ fn register(net: &mut Net, serial: u64, text: &str) {
     net.settle();
 }
 
-/// What process 1 of node 0 has been told: the outcomes of its calls, and the reasons of its monitors.
-fn told(net: &mut Net) -> Vec<(u64, Result<Result<Bytes, CallError>, ExitReason>)> {
+/// The outcome of a call, or the reason of a monitor.
+type Told = Result<Result<Bytes, CallError>, ExitReason>;
+
+/// Takes what process 1 of node 0 has been told.
+fn told(net: &mut Net) -> Vec<(u64, Told)> {
     let outcome = |signal| match signal {
         Signal::Answer { number, result } => (number, Ok(result)),
         Signal::Down { number, reason, .. } => (number, Err(reason)),
