@@ -176,7 +176,8 @@ impl Node {
             return Ok(server);
         };
         let worker = self.driver.fence_worker.clone();
-        let file = FenceFile::new(self.driver.machine.disk(), worker, directory, self.id());
+        let claim = std::sync::Weak::clone(&self.driver.claim);
+        let file = FenceFile::new(self.driver.machine.disk(), worker, claim, directory, self.id());
         let stored = file.load().await;
         let store = move |number: u64| file.clone().raise(number).map_err(|it| it.to_string());
         let name = ProcessName::new(FENCE_STORE)?;

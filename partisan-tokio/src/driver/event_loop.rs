@@ -545,7 +545,7 @@ impl EventLoop {
             tracing::warn!("connections were dropped: not flushed within the shutdown grace");
         }
         self.tasks.shutdown().await;
-        tokio::join!(self.processes.end_tasks(grace), self.driver.end_functions(grace));
+        tokio::join!(self.processes.end_tasks(grace), self.driver.functions.end_tasks(grace));
 
         if let Some(store) = self.store.take() {
             report_panic(store.finish().await);
@@ -562,7 +562,7 @@ impl EventLoop {
         self.processes.close();
         self.driver.calls.clear();
         let grace = self.driver.limits.shutdown_grace;
-        tokio::join!(self.processes.end_tasks(grace), self.driver.end_functions(grace));
+        tokio::join!(self.processes.end_tasks(grace), self.driver.functions.end_tasks(grace));
     }
 }
 

@@ -4,9 +4,8 @@ use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::panic::RefUnwindSafe;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use partisan_proto::connections::Counters;
@@ -38,6 +37,7 @@ use crate::driver::sending::Awaited;
 use crate::driver::services::Services;
 use crate::driver::traffic::Traffic;
 use crate::driver::view::Published;
+use crate::io::files::claim::Claim;
 use crate::io::files::store::{Recovered, StoreFailures};
 use crate::io::files::worker::FileWorker;
 use crate::io::network::protocols::ErlangConnections;
@@ -143,6 +143,8 @@ pub(crate) struct Driver {
     /// One permit for each message that may wait for the event loop in a run.
     pub(crate) run_capacity: Arc<Semaphore>,
     pub(crate) state_dir: Option<PathBuf>,
+    /// The claim on the state directory. Weak, so that handles of a stopped node do not hold it.
+    pub(crate) claim: Weak<Claim>,
     /// Reads and writes the file of a voter's fencing token.
     pub(crate) fence_worker: FileWorker,
     pub(crate) published: ArcSwap<Published>,
@@ -204,6 +206,7 @@ pub(super) struct Prepared {
     pub(super) readiness: Readiness,
     pub(super) recovered: Option<Recovered>,
     pub(super) state_dir: Option<PathBuf>,
+    pub(super) claim: Weak<Claim>,
 }
 
 /// An application panic leaves no state here inconsistent: see [`sync`](crate::types::sync).
@@ -237,7 +240,7 @@ impl Driver {
         core: &partisan_proto::Node,
         prepared: Prepared,
     ) -> (Arc<Self>, mpsc::Sender<LoopRequest>, LoopQueues) {
-        let Prepared { limits, machine, tls, readiness, recovered, state_dir } = prepared;
+        let Prepared { limits, machine, tls, readiness, recovered, state_dir, claim } = prepared;
         let loop_capacity = Arc::new(Semaphore::new(limits.loop_bytes));
         let send_gate = SendGate::default();
         let (queues, events, requests, sender) = LoopQueues::open(&send_gate);
@@ -288,6 +291,7 @@ impl Driver {
             host_status: HostStatus::new(core.supervisor_seed(), DROPS_LATE),
             node_names: core.names(),
             state_dir,
+            claim,
             fence_worker: FileWorker::default(),
             subscribers: Mutex::new(Some(broadcast::Sender::new(limits.event_queue))),
             config,
@@ -378,12 +382,6 @@ impl Driver {
         answer.await.ok()
     }
 
-    /// Aborts all functions, and waits up to `grace` for them. The write of a fencing token outlasts
-    /// the function that began it, and must not overlap with the node's next incarnation.
-    pub(super) async fn end_functions(&self, grace: Duration) {
-        tokio::join!(biased; self.functions.end_tasks(grace), self.fence_worker.idle_within(grace));
-    }
-
     pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Acquire)
     }
@@ -428,8 +426,15 @@ impl Driver {
         let machine = Machine::default();
         let readiness = Readiness::new(&options);
         let core = Node::start(Instant::ZERO, options, config, &mut Outbox::default()).unwrap();
-        let prepared =
-            Prepared { limits, machine, tls: None, readiness, recovered: None, state_dir: None };
+        let prepared = Prepared {
+            limits,
+            machine,
+            tls: None,
+            readiness,
+            recovered: None,
+            state_dir: None,
+            claim: Weak::new(),
+        };
         let (driver, _, queues) = Self::new(&core, prepared);
         (driver, queues.events)
     }

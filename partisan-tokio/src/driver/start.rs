@@ -97,12 +97,14 @@ pub(crate) async fn start(
         core.announce_discovery(Instant::ZERO, &mut out);
     }
 
-    let prepared = Prepared { limits, machine, tls, readiness, recovered, state_dir };
+    let held = Arc::new(claim);
+    let claim = Arc::downgrade(&held);
+    let prepared = Prepared { limits, machine, tls, readiness, recovered, state_dir, claim };
     let (driver, requests, queues) = Driver::new(&core, prepared);
     // Subscribe before spawning the tasks, so that their first events are not missed.
     let events =
         driver.subscribe().starting_with(driver.recovered.clone().map(NodeEvent::Recovered));
-    let store = file.map(|file| spawn_store(&driver, file, claim));
+    let store = file.map(|file| spawn_store(&driver, file, held));
     let spec = Arc::clone(core.spec());
     let helpers = spawn_helpers(&driver, listeners, &spec, derived);
 
@@ -167,7 +169,7 @@ const fn writer(config: &Config) -> Option<&'static str> {
 }
 
 /// Spawns the task that stores the membership.
-fn spawn_store(driver: &Arc<Driver>, file: PathBuf, claim: Claim) -> Store {
+fn spawn_store(driver: &Arc<Driver>, file: PathBuf, claim: Arc<Claim>) -> Store {
     let failures = Arc::clone(&driver.counters.persist_failures);
     let driver = Arc::clone(driver);
     Store::start(file, claim, failures, move |error| {

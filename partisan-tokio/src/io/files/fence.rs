@@ -2,9 +2,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Weak;
 
 use partisan_proto::NodeId;
 
+use super::claim::Claim;
 use super::disk::Disk;
 use super::store::replace;
 use super::worker::FileWorker;
@@ -16,11 +18,19 @@ pub(crate) struct FenceFile {
     path: PathBuf,
     /// Serializes the writes, so that concurrent ones cannot replace a token with a lower one.
     worker: FileWorker,
+    /// An operation holds the claim, so that it cannot overlap with the node's next incarnation.
+    claim: Weak<Claim>,
 }
 
 impl FenceFile {
-    pub(crate) fn new(disk: Disk, worker: FileWorker, directory: &Path, node: NodeId) -> Self {
-        Self { disk, path: directory.join(format!("fence-{node}")), worker }
+    pub(crate) fn new(
+        disk: Disk,
+        worker: FileWorker,
+        claim: Weak<Claim>,
+        directory: &Path,
+        node: NodeId,
+    ) -> Self {
+        Self { disk, path: directory.join(format!("fence-{node}")), worker, claim }
     }
 
     /// Returns the token, or `None` if the file is missing or corrupt.
@@ -57,7 +67,12 @@ impl FenceFile {
             return self.disk.perform(work).await;
         }
         let disk = self.disk.clone();
-        self.worker.run(move || work(&disk)).await
+        let claim = Weak::clone(&self.claim);
+        let claimed_work = move || {
+            let _claim = claim.upgrade().ok_or_else(|| io::Error::other("the node has stopped"))?;
+            work(&disk)
+        };
+        self.worker.run(claimed_work).await
     }
 }
 
@@ -68,6 +83,8 @@ fn parse(bytes: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::SimulatedNetwork;
 
@@ -75,7 +92,13 @@ mod tests {
     async fn the_token_is_monotonic_and_corruption_is_detected() {
         let node = NodeId::from_u64(1);
         let disk = SimulatedNetwork::new(1).disk(node);
-        let file = FenceFile::new(disk.clone(), FileWorker::default(), Path::new("state"), node);
+        let file = FenceFile::new(
+            disk.clone(),
+            FileWorker::default(),
+            Weak::new(),
+            Path::new("state"),
+            node,
+        );
         assert_eq!(file.load().await, None);
 
         for token in [7, 3] {
@@ -87,5 +110,20 @@ mod tests {
         assert_eq!(disk.read(&file.path).await.unwrap(), b"7 18446744073709551608\n");
         disk.write(&file.path, "6 18446744073709551608\n").await.unwrap();
         assert_eq!(file.load().await, None);
+    }
+
+    #[tokio::test]
+    async fn an_operation_holds_the_claim_and_none_begins_without_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let claim = Arc::new(Claim::default());
+        let weak = Arc::downgrade(&claim);
+        let node = NodeId::from_u64(1);
+        let worker = FileWorker::default();
+        let file = FenceFile::new(Disk::default(), worker, weak, directory.path(), node);
+
+        let holders = file.perform(move |_| Ok(Arc::strong_count(&claim))).await.unwrap();
+        assert_eq!(holders, 2);
+        file.clone().raise(7).await.unwrap_err();
+        assert!(!file.path.exists());
     }
 }

@@ -176,14 +176,13 @@ impl Store {
     /// Starts the task. It counts each failed write in `failures`, and calls `on_failure`.
     pub(crate) fn start(
         file: PathBuf,
-        claim: Claim,
+        claim: Arc<Claim>,
         failures: Arc<StoreFailures>,
         on_failure: impl Fn(String) + Send + 'static,
     ) -> Self {
         let (latest, receiver) = watch::channel(Bytes::new());
         let worker = FileWorker::default();
-        let writer =
-            write_latest(file, claim.into(), receiver, worker.clone(), failures, on_failure);
+        let writer = write_latest(file, claim, receiver, worker.clone(), failures, on_failure);
         Self { latest, task: tokio::spawn(writer.in_current_span()), worker }
     }
 
@@ -305,7 +304,7 @@ mod tests {
     async fn the_last_value_is_written_even_when_the_sender_is_gone() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("membership.state");
-        let store = Store::start(file.clone(), Claim::default(), Arc::default(), drop);
+        let store = Store::start(file.clone(), Arc::default(), Arc::default(), drop);
 
         for text in ["one", "two", "three"] {
             store.write(Bytes::from_static(text.as_bytes()));
@@ -319,7 +318,7 @@ mod tests {
     async fn abort_waits_for_a_write_in_progress() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("membership.state");
-        let store = Store::start(file.clone(), Claim::default(), Arc::default(), drop);
+        let store = Store::start(file.clone(), Arc::default(), Arc::default(), drop);
         let new = file.with_extension("new");
 
         // The value is large, so that the abort is likely to find the write in progress.
@@ -341,7 +340,7 @@ mod tests {
         let (sender, mut errors) = tokio::sync::mpsc::unbounded_channel();
         let failures = Arc::new(StoreFailures::default());
         let on_failure = move |error| drop(sender.send(error));
-        let store = Store::start(file.clone(), Claim::default(), Arc::clone(&failures), on_failure);
+        let store = Store::start(file.clone(), Arc::default(), Arc::clone(&failures), on_failure);
 
         // The write fails until the directory exists.
         store.write(Bytes::from_static(b"x"));

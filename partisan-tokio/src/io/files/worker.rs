@@ -3,14 +3,18 @@
 //! Tokio's blocking pool has a limited number of threads, and the application's stalled queries can
 //! occupy them all. Fencing tokens and the shutdown must not wait for those. So each operation gets
 //! a thread of its own, which costs little beside its `fsync`, and an idle node has none.
+//!
+//! The drop of a runtime must wait for a write that has begun, or the end of `main` would cut it off.
+//! So a job on the pool joins the thread. No operation waits for that job.
 
 use std::io;
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::Duration;
 
 use tokio::sync::{Mutex, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
+
+use crate::types::sync;
 
 /// Runs one operation at a time, so that a stalled disk takes only one thread for each file.
 #[derive(Clone, Debug, Default)]
@@ -36,10 +40,8 @@ impl FileWorker {
 
         let thread = start(job);
         let result = result.await;
-        if let Some(thread) = thread {
-            // The job has ended, so this only waits for the thread to exit.
-            _ = thread.join();
-        }
+        // The job has ended, so this only waits for the thread to exit.
+        thread.join();
         result.map_err(|_| io::Error::other("the file operation was interrupted"))?
     }
 
@@ -47,30 +49,50 @@ impl FileWorker {
     pub(super) async fn idle(&self) {
         drop(self.turn.lock().await);
     }
-
-    /// Like [`FileWorker::idle`], but waits at most `limit`, because the disk may be stalled.
-    pub(crate) async fn idle_within(&self, limit: Duration) {
-        if self.turn.try_lock().is_err() {
-            _ = timeout(limit, self.idle()).await;
-        }
-    }
 }
 
 type Job = Box<dyn FnOnce() + Send>;
 
+/// The thread of a job, until it has been joined.
+#[derive(Clone, Default)]
+struct JobThread(Arc<sync::Mutex<Option<thread::JoinHandle<()>>>>);
+
+impl JobThread {
+    fn join(&self) {
+        let mut thread = self.0.lock();
+        // The lock stays held, so that a second caller waits too.
+        _ = thread.take().map(thread::JoinHandle::join);
+    }
+}
+
+/// Joins in `drop`, because a pool that shuts down may drop its queued jobs instead of running them.
+struct JoinOnDrop(JobThread);
+
+impl Drop for JoinOnDrop {
+    fn drop(&mut self) {
+        self.0.join();
+    }
+}
+
 /// Starts a job on a new thread, and returns that thread. The blocking pool serves instead if the
 /// system refuses a thread, or if the clock is paused: tokio advances a paused clock to the next
 /// timeout whenever it is idle, unless work on its own pool is in progress.
-fn start(job: Job) -> Option<thread::JoinHandle<()>> {
+fn start(job: Job) -> JobThread {
     // The job is sent afterward, because a failed spawn would drop it.
     let (sender, jobs) = mpsc::channel::<Job>();
     let run = move || jobs.into_iter().for_each(|job| job());
     let builder = thread::Builder::new().name("partisan-files".into());
     let thread = if is_clock_paused() { None } else { builder.spawn(run).ok() };
-    match thread {
-        Some(_) => drop(sender.send(job)),
-        None => drop(tokio::task::spawn_blocking(job)),
+    if thread.is_none() {
+        tokio::task::spawn_blocking(job);
+        return JobThread::default();
     }
+    _ = sender.send(job);
+    drop(sender);
+
+    let thread = JobThread(Arc::new(sync::Mutex::new(thread)));
+    let joiner = JoinOnDrop(thread.clone());
+    tokio::task::spawn_blocking(move || drop(joiner));
     thread
 }
 
@@ -86,7 +108,11 @@ fn is_clock_paused() -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures_util::FutureExt;
+    use tokio::runtime::Builder;
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -114,10 +140,33 @@ mod tests {
         let mut next = Box::pin(worker.run(move || Ok(begin.send(()))));
         assert!(next.as_mut().now_or_never().is_none());
         FileWorker::default().run(|| Ok(())).await.unwrap();
-        worker.idle_within(Duration::ZERO).await;
         assert!(begun.try_recv().is_err());
 
         drop(resume);
         next.await.unwrap().unwrap();
+    }
+
+    #[test]
+    fn the_drop_of_a_runtime_waits_for_an_operation_that_has_begun() {
+        for mut builder in [Builder::new_current_thread(), Builder::new_multi_thread()] {
+            let runtime = builder.build().unwrap();
+            let (finish, finished) = mpsc::channel();
+            let work = move || {
+                thread::sleep(Duration::from_millis(100));
+                Ok(finish.send(()))
+            };
+            runtime.block_on(async { FileWorker::default().run(work).now_or_never() });
+            drop(runtime);
+            finished.try_recv().unwrap();
+        }
+    }
+
+    #[test]
+    fn a_shutdown_in_the_background_does_not_wait_for_a_stalled_operation() {
+        let runtime = Builder::new_current_thread().build().unwrap();
+        let (_resume, stall) = mpsc::channel::<()>();
+        let work = move || Ok(stall.recv());
+        runtime.block_on(async { FileWorker::default().run(work).now_or_never() });
+        runtime.shutdown_background();
     }
 }
