@@ -53,6 +53,11 @@ impl NodeRuntime {
         Handle::try_current().ok().filter(|caller| caller.id() != self.0.id())
     }
 
+    #[cfg(feature = "http")]
+    pub(crate) const fn handle(&self) -> &Handle {
+        &self.0
+    }
+
     /// Makes this the current runtime until the guard is dropped.
     pub(crate) fn enter(&self) -> EnterGuard<'_> {
         self.0.enter()

@@ -6,16 +6,13 @@ mod cache;
 mod events;
 mod overlay;
 mod page;
+mod port;
 mod shards;
-mod standby;
 mod state;
 
 use std::convert::Infallible;
-use std::future::poll_fn;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Once};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::server::conn::http1;
@@ -31,13 +28,14 @@ use tokio::time::timeout;
 
 use crate::api::Node;
 use crate::api::events::NodeEvent;
+use crate::io::NodeRuntime;
 use crate::io::network::listener::bind;
 use crate::io::network::tcp::Tcp;
 use crate::types::error::StartError;
 use crate::types::sync::Mutex;
 use cache::Cache;
 use events::Recent;
-use standby::Standby;
+use port::{CloseOnDrop, Port, Side};
 
 /// The maximum number of concurrent connections per listener. At the limit, [`Pending`] chooses
 /// which one to evict.
@@ -86,7 +84,8 @@ impl HttpOptions {
 #[must_use = "the server ends when this is dropped"]
 pub struct HttpServer {
     addresses: Vec<SocketAddr>,
-    tasks: JoinSet<()>,
+    _tasks: JoinSet<()>,
+    _ports: Vec<CloseOnDrop>,
 }
 
 impl HttpServer {
@@ -97,8 +96,10 @@ impl HttpServer {
     }
 
     /// Stops the server. Its addresses are free when this returns.
-    pub async fn close(mut self) {
-        self.tasks.shutdown().await;
+    pub async fn close(self) {
+        drop(self);
+        // Let the aborted tasks end, but do not wait for them, because their runtime may hang.
+        tokio::task::yield_now().await;
     }
 }
 
@@ -133,8 +134,9 @@ impl Site {
 impl Node {
     /// Serves `/metrics`, `/health`, `/ready` and a live page at `/` over HTTP.
     ///
-    /// The server runs on the node's runtime. If the caller has another runtime, that one accepts
-    /// requests too while it runs, so that `/live` answers even if the node's runtime hangs.
+    /// The server runs on the node's runtime. If the caller has another runtime, that one serves
+    /// the connections that the node's runtime leaves waiting for 100 ms, so that `/live` answers
+    /// even if the node's runtime hangs.
     ///
     /// The endpoints are read-only and have no authentication. Anyone who can reach the address can
     /// read the cluster's node names, addresses and statistics, including some names of topics and
@@ -212,29 +214,36 @@ impl Node {
 
         let addresses = listeners.iter().filter_map(|listener| listener.local_addr().ok());
         let addresses = addresses.collect();
-        let standbys = Vec::from_iter(listeners.iter().map(|it| Standby::start(it, &site)));
+        let caller = runtime.of_caller().filter(|_| NodeRuntime::has_timers());
 
-        let _entered = runtime.enter();
         let mut tasks = JoinSet::new();
         let events = self.events();
         let recorded = Arc::clone(&site);
-        tasks.spawn(async move { recorded.recent.record(&recorded.node, events).await });
-        for (listener, standby) in listeners.into_iter().zip(standbys) {
-            let site = Arc::clone(&site);
-            tasks.spawn(async move {
-                accept(|cx| listener.poll_accept(cx), site).await;
-                drop(standby);
-            });
+        let record = async move { recorded.recent.record(&recorded.node, events).await };
+        tasks.spawn_on(record, runtime.handle());
+
+        let mut ports = Vec::new();
+        for listener in listeners {
+            let on_caller = caller.as_ref().and_then(|_| port::duplicate(&listener));
+            let port = Arc::new(Port::new(listener, on_caller));
+            if let Some(caller) = &caller {
+                tasks.spawn_on(accept(Arc::clone(&port), Side::Caller, Arc::clone(&site)), caller);
+            }
+            let accepting = accept(Arc::clone(&port), Side::Node, Arc::clone(&site));
+            let closer = CloseOnDrop(Arc::clone(&port));
+            let on_node = async move {
+                accepting.await;
+                drop(closer);
+            };
+            tasks.spawn_on(on_node, runtime.handle());
+            ports.push(CloseOnDrop(port));
         }
-        Ok(HttpServer { addresses, tasks })
+        Ok(HttpServer { addresses, _tasks: tasks, _ports: ports })
     }
 }
 
 /// Accepts connections until the node has stopped.
-async fn accept(
-    poll_accept: impl Fn(&mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>>,
-    site: Arc<Site>,
-) {
+async fn accept(port: Arc<Port>, side: Side, site: Arc<Site>) {
     let pending = Arc::new(Mutex::new(Pending::default()));
     let mut tasks = JoinSet::new();
     let mut open = OrderedMap::new();
@@ -252,7 +261,7 @@ async fn accept(
                 }
                 continue;
             }
-            accepted = poll_fn(&poll_accept) => accepted,
+            accepted = port.accept(side) => accepted,
         };
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,

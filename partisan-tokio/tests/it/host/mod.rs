@@ -1,6 +1,8 @@
 //! A node works inside any host program, whatever its runtimes, signals and name servers.
 
 mod blocking_pool;
+#[cfg(feature = "http")]
+mod http;
 #[cfg(target_os = "linux")]
 mod name_servers;
 mod runtimes;
