@@ -11,7 +11,8 @@ impl Node {
     /// lives: see [`discovery`](crate::discovery). Several providers can be in use at a time.
     ///
     /// Discovery runs on the node's runtime. A provider of your own does its lookups on the caller's
-    /// runtime, unless that has ended or does not begin a lookup within a second.
+    /// runtime until that ends. A current-thread runtime runs them only during `block_on`, and a
+    /// lookup that waits too long for it fails.
     ///
     /// A failure of the provider is reported as [`NodeEvent::DiscoveryFailed`](crate::NodeEvent).
     ///

@@ -18,6 +18,6 @@ mod steady_clock;
 pub(crate) mod tls;
 
 pub(crate) use machine::Machine;
-pub(crate) use runtime::{CallbackTask, NodeRuntime};
+pub(crate) use runtime::{CallbackTask, NodeRuntime, unless_moved};
 pub(crate) use simulated::{NodeActivity, TaskKind};
 pub(crate) use steady_clock::SteadyClock;

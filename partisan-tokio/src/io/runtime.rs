@@ -14,7 +14,6 @@ use futures_util::future::BoxFuture;
 use tokio::runtime::{EnterGuard, Handle};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinHandle};
-use tokio::time::Timeout;
 
 /// The runtime of a node.
 #[derive(Clone, Debug)]
@@ -72,8 +71,7 @@ impl NodeRuntime {
     }
 
     /// Spawns a task on the caller's runtime, and continues it on the node's if that one ends. The
-    /// task must take its own timers from [`NodeRuntime::timeout`], because those of a runtime that
-    /// has ended panic.
+    /// task must wrap whatever may hold a timer in [`unless_moved`].
     pub(crate) fn spawn_callback(&self, task: BoxFuture<'static, ()>) -> CallbackTask {
         let Some(caller) = self.of_caller() else {
             return CallbackTask { on_node: self.spawn(task).abort_handle(), on_caller: None };
@@ -88,12 +86,6 @@ impl NodeRuntime {
         CallbackTask { on_node: on_node.abort_handle(), on_caller: Some(on_caller.abort_handle()) }
     }
 
-    /// Like [`tokio::time::timeout`], with a timer of the node's runtime.
-    pub(crate) fn timeout<F: Future>(&self, limit: Duration, future: F) -> Timeout<F> {
-        let _entered = self.enter();
-        tokio::time::timeout(limit, future)
-    }
-
     /// Runs a future in the caller's task, but the sockets, timers and tasks that it creates belong
     /// to the node's runtime.
     #[cfg(feature = "http")]
@@ -105,6 +97,21 @@ impl NodeRuntime {
         };
         std::future::poll_fn(poll).await
     }
+}
+
+/// Runs a future, but drops it and returns `None` if the task moves to another runtime. The future
+/// may hold timers of the runtime that has ended, and polling those panics.
+pub(crate) async fn unless_moved<F: Future>(future: F) -> Option<F::Output> {
+    let runtime = Handle::current().id();
+    let mut future = std::pin::pin!(future);
+    let poll = |cx: &mut Context<'_>| {
+        if Handle::current().id() == runtime {
+            future.as_mut().poll(cx).map(Some)
+        } else {
+            Poll::Ready(None)
+        }
+    };
+    std::future::poll_fn(poll).await
 }
 
 impl Drop for CallbackTask {

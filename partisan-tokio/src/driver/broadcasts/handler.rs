@@ -25,7 +25,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use crate::driver::event_loop::LoopEvent;
-use crate::io::{CallbackTask, NodeRuntime};
+use crate::io::{CallbackTask, NodeRuntime, unless_moved};
 use crate::types::sync::Mutex;
 
 /// Queue capacity of a store or oracle for exchanges, cost queries and queries that have timed out.
@@ -192,8 +192,7 @@ impl QueryHandlers {
     }
 
     fn responder(&self, name: &str, events: mpsc::Sender<LoopEvent>) -> Responder {
-        let runtime = self.runtime.clone();
-        Responder { name: name.into(), runtime, deadline: self.deadline, events, logged_at: None }
+        Responder { name: name.into(), deadline: self.deadline, events, logged_at: None }
     }
 
     fn remove(&self, handler: Option<HandlerId>) {
@@ -255,7 +254,6 @@ fn default_response(question: &Question) -> Option<Response> {
 #[derive(Clone, Debug)]
 struct Responder {
     name: Arc<str>,
-    runtime: NodeRuntime,
     deadline: Duration,
     events: mpsc::Sender<LoopEvent>,
     /// When a failed merge was last logged.
@@ -267,6 +265,7 @@ struct Responder {
 enum CallFailure {
     Panicked,
     TimedOut,
+    RuntimeEnded,
 }
 
 impl fmt::Display for CallFailure {
@@ -274,6 +273,7 @@ impl fmt::Display for CallFailure {
         f.write_str(match self {
             Self::Panicked => "it panicked",
             Self::TimedOut => "it did not answer in time",
+            Self::RuntimeEnded => "its runtime ended during the call",
         })
     }
 }
@@ -295,10 +295,12 @@ impl Responder {
 
     /// Runs a call with a timeout, and catches its panic. Logs a failure and returns `None`.
     async fn run_guarded<T>(&self, what: &'static str, ask: impl Future<Output = T>) -> Option<T> {
-        let outcome = match self.runtime.timeout(self.deadline, catch_panic(ask)).await {
-            Ok(Some(value)) => return Some(value),
-            Ok(None) => CallFailure::Panicked,
-            Err(_) => CallFailure::TimedOut,
+        let call = tokio::time::timeout(self.deadline, catch_panic(ask));
+        let outcome = match unless_moved(call).await {
+            Some(Ok(Some(value))) => return Some(value),
+            Some(Ok(None)) => CallFailure::Panicked,
+            Some(Err(_)) => CallFailure::TimedOut,
+            None => CallFailure::RuntimeEnded,
         };
         tracing::error!(handler = %self.name, what, "no answer: {outcome}");
         None

@@ -88,7 +88,7 @@ fn a_provider_stays_on_the_runtime_of_its_caller_until_that_ends() {
 }
 
 #[test]
-fn a_provider_works_while_the_runtime_of_its_caller_is_not_running() {
+fn a_provider_waits_for_a_caller_whose_runtime_is_not_running() {
     let home = Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     let (a, b) = home.block_on(simulated_pair());
     let (threads, mut lookups) = unbounded_channel();
@@ -96,6 +96,11 @@ fn a_provider_works_while_the_runtime_of_its_caller_is_not_running() {
 
     let caller = caller_runtime();
     let _discovery = caller.block_on(async { a.discover(provider) });
+    home.block_on(async { tokio::time::sleep(Duration::from_secs(200)).await });
+    assert!(lookups.try_recv().is_err());
+    assert_eq!(caller.metrics().num_alive_tasks(), 1);
+
+    drop(caller);
     assert!(home.block_on(soon(lookups.recv())).is_some());
 }
 
@@ -140,11 +145,23 @@ struct Store {
     is_first: bool,
 }
 
+/// Stands for `panic = "abort"`, because the node would catch the panic of a store.
+struct AbortOnPanic;
+
+impl Drop for AbortOnPanic {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            std::process::abort();
+        }
+    }
+}
+
 impl BroadcastHandler for Store {
     async fn merge(&mut self, _: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
         _ = self.merges.send(());
         if std::mem::take(&mut self.is_first) {
-            soon(std::future::pending::<()>()).await;
+            let _guard = AbortOnPanic;
+            tokio::time::sleep(DEADLINE * 2).await;
         }
         Ok(true)
     }
@@ -158,8 +175,8 @@ impl BroadcastHandler for Store {
     }
 }
 
-#[test]
-fn a_store_survives_the_end_of_its_runtime_during_a_merge() {
+/// Starts two nodes whose handler `rows` needs a store.
+fn start_two_with_rows(home: &Runtime) -> (Node, Node) {
     let [a, b] = ["a@127.0.0.1", "b@127.0.0.1"].map(|name| {
         let mut settings = settings(name);
         let handler =
@@ -167,8 +184,49 @@ fn a_store_survives_the_end_of_its_runtime_during_a_merge() {
         settings.config.broadcast.handlers.insert(HandlerName::new("rows").unwrap(), handler);
         settings
     });
+    home.block_on(pair_of(a, b))
+}
+
+#[test]
+fn a_merge_goes_on_after_the_runtime_of_its_node_has_ended() {
+    struct Slow(UnboundedSender<()>);
+
+    impl BroadcastHandler for Slow {
+        async fn merge(&mut self, _: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
+            for _ in 0..3 {
+                _ = self.0.send(());
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            Ok(true)
+        }
+
+        async fn is_stale(&mut self, _: MessageId, _: Bytes) -> bool {
+            false
+        }
+
+        async fn fetch(&mut self, _: MessageId, _: Bytes) -> Fetched {
+            Fetched::Missing
+        }
+    }
+
     let home = node_runtime();
-    let (a, b) = home.block_on(pair_of(a, b));
+    let (a, b) = start_two_with_rows(&home);
+    let (steps, mut progress) = unbounded_channel();
+
+    let caller = caller_runtime();
+    let _registration = caller.block_on(async { a.keep_broadcasts("rows", Slow(steps)) }).unwrap();
+    home.block_on(b.broadcast_bytes("rows", "key".into(), "value".into())).unwrap();
+    caller.block_on(soon(progress.recv())).unwrap();
+    drop(home);
+    for _ in 0..2 {
+        caller.block_on(soon(progress.recv())).unwrap();
+    }
+}
+
+#[test]
+fn a_store_survives_the_end_of_its_runtime_during_a_merge() {
+    let home = node_runtime();
+    let (a, b) = start_two_with_rows(&home);
     let (merges, mut merged) = unbounded_channel();
 
     let caller = caller_runtime();
