@@ -7,6 +7,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::{Name, RData, Record};
 use partisan_proto::types::Host;
@@ -32,7 +33,8 @@ const TTL_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// least once per [`Dns::every`] interval.
 ///
 /// For SRV records and TTLs, all of the system's name servers are asked at once, and the first
-/// answer wins. A denial counts only if no other server answers within the resolver's timeout.
+/// answer wins. A denial counts only if no other server answers within the resolver's timeout. But
+/// if the server that returned an SRV record does not know its target, the others get only 100 ms.
 #[derive(Clone, Debug)]
 pub struct Dns {
     records: Records,
@@ -63,6 +65,8 @@ impl Dns {
 
     /// Queries these resolvers instead of the system's. Names are then treated as fully qualified:
     /// no search domain is appended.
+    ///
+    /// All of them must know the name, because a denial from any of them is final.
     #[must_use]
     pub fn resolvers(mut self, resolvers: impl IntoIterator<Item = SocketAddr>) -> Self {
         self.resolvers = resolvers.into_iter().collect();
@@ -104,7 +108,11 @@ impl Dns {
         let address = Address { host: Host::Name(name.into()), port };
         let found = resolve(address).await.map_err(|error| error.to_string())?;
         let found: OrderedSet<SocketAddr> = found.into_iter().collect();
-        let ttl = match timeout(TTL_QUERY_TIMEOUT, self.query_resolvers()).await {
+        // Without a listed server, the name is probably from the hosts file, and nothing would answer.
+        let Some(servers) = NameServers::of_system().ok().filter(|it| !it.is_fallback) else {
+            return Ok((found, self.every));
+        };
+        let ttl = match timeout(TTL_QUERY_TIMEOUT, addresses(&servers, name, port)).await {
             Ok(Ok((recorded, ttl))) if recorded == found => ttl,
             _ => self.every,
         };
@@ -136,14 +144,14 @@ type Answer = (OrderedSet<SocketAddr>, Duration);
 
 async fn addresses(servers: &NameServers, name: &str, port: u16) -> Result<Answer, NetError> {
     let name = Name::from_str_relaxed(name)?;
-    let found = servers.ask(|resolver| resolver.lookup_ip(name.clone())).await?;
+    let found = servers.ask(name, TokioResolver::lookup_ip).await?;
     let addresses = found.iter().map(|ip| SocketAddr::new(ip, port)).collect();
     Ok((addresses, min_ttl(found.as_lookup().answers())))
 }
 
 async fn services(servers: &NameServers, name: &str) -> Result<Answer, NetError> {
     let name = Name::from_str_relaxed(name)?;
-    let found = servers.ask(|resolver| resolver.srv_lookup(name.clone())).await?;
+    let found = servers.ask(name, TokioResolver::srv_lookup).await?;
     let target = |record: &Record| match &record.data {
         // A target of "." means that the service is not available (RFC 2782).
         RData::SRV(service) if !service.target.is_root() && service.port != 0 => {

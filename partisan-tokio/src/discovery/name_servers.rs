@@ -5,10 +5,12 @@
 //! turn fails too, because hickory has one deadline for all, which a silent server uses up. So each
 //! of the system's servers gets a resolver of its own, all are asked at once, and the first answer
 //! wins.
+//!
+//! This module also walks the search list, because an internal server may stall on a name outside
+//! its zone, and hickory would not ask it for the next one in time.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -19,33 +21,37 @@ use hickory_resolver::config::{
 };
 use hickory_resolver::net::{DnsError, NetError, runtime::TokioRuntimeProvider};
 use hickory_resolver::proto::op::ResponseCode;
+use hickory_resolver::proto::rr::Name;
 use tokio::time::{Instant, timeout_at};
 
 /// The longest wait for the other servers after a denial. A whole lookup may take 30 s.
 const MAX_DENIAL_DELAY: Duration = Duration::from_secs(10);
+/// How long a server may lag behind another's denial, where that denial is probably right.
+const GRACE: Duration = Duration::from_millis(100);
 
 /// The name servers for one lookup, which may consist of many queries.
 #[derive(Clone)]
 pub(super) struct NameServers<R = TokioResolver> {
-    servers: Arc<[Server<R>]>,
+    resolvers: Arc<[R]>,
     /// How long a denial waits for the answers of the other servers.
     denial_delay: Duration,
-}
-
-struct Server<R> {
-    resolver: R,
-    has_responded: AtomicBool,
-    /// Whether a query has waited for this server in vain.
-    has_timed_out: AtomicBool,
+    search: Vec<Name>,
+    /// A name with at least this many dots is tried as it is before the search list.
+    ndots: usize,
+    /// Whether the system lists no server, so that the only one is 127.0.0.1.
+    pub(super) is_fallback: bool,
+    /// The server that gave the lookup's first answer, and so named the targets of an SRV name.
+    source: Arc<OnceLock<usize>>,
 }
 
 impl NameServers {
     /// The system's servers, with its search list and hosts file.
     pub(super) fn of_system() -> Result<Self, NetError> {
-        let (mut config, mut options) = read_system_config()?;
+        let (mut config, mut options, is_fallback) = read_system_config()?;
         // As in the C library, the host's own domain applies only if there is no search list.
-        if !config.search.is_empty() {
-            config.domain = None;
+        let mut search = std::mem::take(&mut config.search);
+        if search.is_empty() {
+            search.extend(config.domain.take());
         }
         options.use_hosts_file = ResolveHosts::Always;
 
@@ -55,7 +61,8 @@ impl NameServers {
             resolver(config, options.clone())
         });
         let resolvers = resolvers.collect::<Result<_, _>>()?;
-        Ok(Self::new(resolvers, options.timeout.min(MAX_DENIAL_DELAY)))
+        let servers = Self::new(resolvers, options.timeout.min(MAX_DENIAL_DELAY));
+        Ok(Self { search, ndots: options.ndots, is_fallback, ..servers })
     }
 
     /// The servers that the application has chosen. They count as equivalent, so one resolver asks
@@ -71,72 +78,106 @@ impl NameServers {
 
 impl<R> NameServers<R> {
     fn new(resolvers: Vec<R>, denial_delay: Duration) -> Self {
-        Self { servers: resolvers.into_iter().map(Server::new).collect(), denial_delay }
+        Self {
+            resolvers: resolvers.into(),
+            denial_delay,
+            search: Vec::new(),
+            ndots: 0,
+            is_fallback: false,
+            source: Arc::default(),
+        }
+    }
+
+    /// The fully qualified names that `name` may stand for, in the order of the C library.
+    fn candidates(&self, mut name: Name) -> Vec<Name> {
+        if name.is_fqdn() {
+            return vec![name];
+        }
+        let expand = |domain| name.clone().append_domain(domain).ok();
+        let mut names = Vec::from_iter(self.search.iter().filter_map(expand));
+        let is_first = usize::from(name.num_labels()) > self.ndots || name.is_localhost();
+        name.set_fqdn(true);
+        names.insert(if is_first { 0 } else { names.len() }, name);
+        names
     }
 
     /// Sends a query to all servers, and returns the first answer. Without one, it returns the most
     /// informative error.
+    ///
+    /// Each server is asked for the next candidate once it has failed on the current one, or `GRACE`
+    /// after another server has. Its earlier queries stay open.
     pub(super) async fn ask<'a, T, F: Future<Output = Result<T, NetError>>>(
         &'a self,
-        query: impl Fn(&'a R) -> F,
+        name: Name,
+        query: impl Fn(&'a R, Name) -> F,
     ) -> Result<T, NetError> {
-        let ask = |(index, server): (usize, &'a Server<R>)| {
-            let response = query(&server.resolver);
-            async move { (index, response.await) }
+        let names = self.candidates(name);
+        let last = names.len() - 1;
+        let send = |server: usize, candidate: usize| {
+            let response = query(&self.resolvers[server], names[candidate].clone());
+            async move { (server, candidate, response.await) }
         };
-        let mut responses: FuturesUnordered<_> = self.servers.iter().enumerate().map(ask).collect();
-        let mut pending = Vec::from_iter(0..self.servers.len());
+        let servers = 0..self.resolvers.len();
+        let mut responses: FuturesUnordered<_> = servers.map(|server| send(server, 0)).collect();
+        // The latest candidate of each server, and when it was sent.
+        let mut latest = vec![(0, Instant::now()); self.resolvers.len()];
+        let mut failed_at: Vec<Option<Instant>> = vec![None; last];
         let mut errors = Vec::new();
-        let mut deadline = None;
+        let mut deadline = self.is_fallback.then(|| Instant::now() + self.denial_delay);
 
         loop {
-            let response = match deadline {
-                None => responses.next().await,
-                Some(_) if pending.iter().all(|index| self.servers[*index].is_silent()) => None,
-                Some(deadline) => timeout_at(deadline, responses.next()).await.ok().flatten(),
+            let skips = latest.iter().enumerate().filter_map(|(server, (candidate, sent_at))| {
+                Some(((*failed_at.get(*candidate)?)?.max(*sent_at) + GRACE, Some(server)))
+            });
+            let timer = skips.chain(deadline.map(|at| (at, None))).min();
+            let response = match timer {
+                Some((at, lagging)) => timeout_at(at, responses.next()).await.map_err(|_| lagging),
+                None => Ok(responses.next().await),
             };
-            let Some((index, response)) = response else { break };
-            self.servers[index].on_response(response.as_ref().err());
-            let error = match response {
-                Ok(answer) => return Ok(answer),
-                Err(error) => error,
+            let server = match response {
+                Ok(None) | Err(None) => return Err(self.best_error(errors)),
+                Err(Some(lagging)) => lagging,
+                Ok(Some((server, _, Ok(answer)))) => {
+                    _ = self.source.set(server);
+                    return Ok(answer);
+                }
+                Ok(Some((server, candidate, Err(error)))) if candidate == last => {
+                    deadline =
+                        deadline.into_iter().chain(self.deadline_after(server, &error)).min();
+                    errors.push((server, error));
+                    continue;
+                }
+                Ok(Some((server, candidate, Err(_)))) => {
+                    failed_at[candidate].get_or_insert_with(Instant::now);
+                    if candidate < latest[server].0 {
+                        continue;
+                    }
+                    server
+                }
             };
-            if is_denial(&error) {
-                deadline.get_or_insert_with(|| Instant::now() + self.denial_delay);
+            let next = latest[server].0 + 1;
+            latest[server] = (next, Instant::now());
+            responses.push(send(server, next));
+        }
+    }
+
+    /// When to stop waiting for the other servers after this error. A target that the source of its
+    /// SRV record does not know is probably stale, and must not delay every lookup.
+    fn deadline_after(&self, server: usize, error: &NetError) -> Option<Instant> {
+        let is_stale = error.is_no_records_found() && self.source.get() == Some(&server);
+        let delay = if is_stale { GRACE } else { self.denial_delay };
+        is_denial(error).then(|| Instant::now() + delay)
+    }
+
+    fn best_error(&self, errors: Vec<(usize, NetError)>) -> NetError {
+        let best = errors.into_iter().min_by_key(|(server, error)| (!is_denial(error), *server));
+        match best {
+            Some((_, error)) if !self.is_fallback || matches!(error, NetError::Dns(_)) => error,
+            _ if self.is_fallback => {
+                "/etc/resolv.conf lists no name server, and none answered at 127.0.0.1".into()
             }
-            pending.retain(|other| *other != index);
-            errors.push((index, error));
+            _ => NetError::NoConnections,
         }
-
-        for index in pending {
-            self.servers[index].on_response(Some(&NetError::Timeout));
-        }
-        let best = errors.into_iter().min_by_key(|(index, error)| (!is_denial(error), *index));
-        Err(best.map_or(NetError::NoConnections, |(_, error)| error))
-    }
-}
-
-impl<R> Server<R> {
-    const fn new(resolver: R) -> Self {
-        Self {
-            resolver,
-            has_responded: AtomicBool::new(false),
-            has_timed_out: AtomicBool::new(false),
-        }
-    }
-
-    fn on_response(&self, error: Option<&NetError>) {
-        match error {
-            None | Some(NetError::Dns(_)) => self.has_responded.store(true, Ordering::Relaxed),
-            Some(NetError::Timeout) => self.has_timed_out.store(true, Ordering::Relaxed),
-            Some(_) => {}
-        }
-    }
-
-    /// A denial does not wait for a silent server, because an SRV name may have many targets that
-    /// no longer exist. A server that stalls only on some names is not silent.
-    fn is_silent(&self) -> bool {
-        self.has_timed_out.load(Ordering::Relaxed) && !self.has_responded.load(Ordering::Relaxed)
     }
 }
 
@@ -165,9 +206,9 @@ fn server(address: SocketAddr) -> NameServerConfig {
 }
 
 /// Reads `resolv.conf`. As in the C library, the server is on this machine if the file lists none
-/// or is missing.
+/// or is missing. The flag tells whether that is so.
 #[cfg(all(unix, not(any(target_os = "android", target_vendor = "apple"))))]
-fn read_system_config() -> Result<(ResolverConfig, ResolverOpts), NetError> {
+fn read_system_config() -> Result<(ResolverConfig, ResolverOpts, bool), NetError> {
     use std::io::ErrorKind::{NotFound, PermissionDenied};
 
     use hickory_resolver::system_conf::parse_resolv_conf;
@@ -177,13 +218,18 @@ fn read_system_config() -> Result<(ResolverConfig, ResolverOpts), NetError> {
         read => read?,
     };
     // Hickory rejects a file without a server. Any other error occurs again.
-    parse_resolv_conf(&text)
-        .or_else(|_| parse_resolv_conf([&text[..], b"\nnameserver 127.0.0.1\n"].concat()))
+    if let Ok((config, options)) = parse_resolv_conf(&text) {
+        return Ok((config, options, false));
+    }
+    let (config, options) = parse_resolv_conf([&text[..], b"\nnameserver 127.0.0.1\n"].concat())?;
+    Ok((config, options, true))
 }
 
 #[cfg(not(all(unix, not(any(target_os = "android", target_vendor = "apple")))))]
-fn read_system_config() -> Result<(ResolverConfig, ResolverOpts), NetError> {
-    hickory_resolver::system_conf::read_system_conf().map_err(|error| error.to_string().into())
+fn read_system_config() -> Result<(ResolverConfig, ResolverOpts, bool), NetError> {
+    let read = hickory_resolver::system_conf::read_system_conf();
+    let (config, options) = read.map_err(|error| error.to_string())?;
+    Ok((config, options, false))
 }
 
 #[cfg(test)]
@@ -214,11 +260,11 @@ mod tests {
     /// The result of one query, and how many milliseconds it took.
     async fn ask(servers: &NameServers<Scripted>) -> (Result<(), NetError>, u128) {
         let began = Instant::now();
-        let respond = async |(millis, response): &Scripted| {
+        let respond = async |(millis, response): &Scripted, _| {
             sleep_until(began + Duration::from_millis(*millis)).await;
             response.clone()
         };
-        (servers.ask(respond).await, began.elapsed().as_millis())
+        (servers.ask(Name::root(), respond).await, began.elapsed().as_millis())
     }
 
     #[tokio::test(start_paused = true)]
@@ -235,16 +281,45 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_first_denial_of_a_lookup_waits_for_a_silent_server() {
-        let servers = NameServers::new(vec![SILENT, denies(ResponseCode::NXDomain)], DELAY);
-        for expected in [DELAY.as_millis() + 1, 1] {
+    async fn only_a_denial_by_the_source_does_not_wait_long_for_a_silent_server() {
+        for (source, delay) in [(None, DELAY), (Some(0), DELAY), (Some(1), GRACE)] {
+            let servers = NameServers::new(vec![SILENT, denies(ResponseCode::NXDomain)], DELAY);
+            _ = source.map(|server| servers.source.set(server));
             let (result, millis) = ask(&servers).await;
             assert!(result.unwrap_err().is_nx_domain());
-            assert_eq!(millis, expected);
+            assert_eq!(millis, delay.as_millis() + 1);
         }
+    }
 
-        // A server that has answered another query is always awaited.
-        servers.servers[0].on_response(None);
-        assert_eq!(ask(&servers).await.1, DELAY.as_millis() + 1);
+    #[tokio::test(start_paused = true)]
+    async fn a_server_that_stalls_on_one_candidate_is_asked_for_the_next() {
+        let denial = || denies(ResponseCode::NXDomain);
+        let grace = GRACE.as_millis();
+        // The internal server's responses for `a.` and `a.corp.`, which of them wins, and when.
+        let cases = [
+            ([SILENT, (1, Ok(()))], "a.corp.", grace + 2),
+            ([(50, Ok(())), (1, Ok(()))], "a.", 50),
+            ([(3_000, Ok(())), denial()], "a.", 3_000),
+        ];
+        for (internal, winner, millis) in cases {
+            let mut servers = NameServers::new(vec![[denial(), denial()], internal], DELAY);
+            servers.search = vec!["corp".parse().unwrap()];
+            let respond = async |script: &[Scripted; 2], name: Name| {
+                let (millis, response) = script[usize::from(name.num_labels()) - 1].clone();
+                tokio::time::sleep(Duration::from_millis(millis)).await;
+                response.map(|()| name.to_ascii())
+            };
+            let began = Instant::now();
+            assert_eq!(servers.ask("a".parse().unwrap(), respond).await.unwrap(), winner);
+            assert_eq!(began.elapsed().as_millis(), millis);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_fallback_is_named_in_the_error() {
+        let servers = NameServers { is_fallback: true, ..NameServers::new(vec![SILENT], DELAY) };
+        let (result, millis) = ask(&servers).await;
+        assert!(result.unwrap_err().to_string().contains("lists no name server"));
+        assert_eq!(millis, DELAY.as_millis());
     }
 }

@@ -54,3 +54,15 @@ async fn srv_discovery_asks_localhost_if_no_server_is_listed() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn no_ttl_is_queried_if_no_server_is_listed() {
+    in_own_network(async || {
+        let server = UdpSocket::bind("127.0.0.1:53").unwrap();
+        server.set_nonblocking(true).unwrap();
+        // The C library resolves this short form of 127.0.0.7 without a query.
+        soon(Dns::host(&address("0x7f000007:9000")).unwrap().discover()).await.unwrap();
+        assert!(server.recv(&mut [0; 512]).is_err());
+    })
+    .await;
+}
