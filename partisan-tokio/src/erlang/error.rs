@@ -40,6 +40,9 @@ pub enum StartError {
     #[error("the operating system gave no random numbers: {0}")]
     Random(getrandom::Error),
     /// The caller is not in a tokio runtime, or that runtime has no timers.
+    ///
+    /// Tokio reports missing timers only by a panic, which the node catches. The panic hook runs
+    /// first, and with `panic = "abort"` the program ends instead.
     #[error("a node needs a tokio runtime with timers; build the runtime with `enable_all()`")]
     NoTimers,
 }
