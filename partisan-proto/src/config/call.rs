@@ -34,10 +34,13 @@ pub struct CallConfig {
     /// they are safe to retry. Otherwise they fail with the exit reason of their server, as in OTP.
     /// Default `false`.
     ///
-    /// It applies to each server that exits after the node has begun to stop its processes. A
-    /// request that the server has stored or postponed may have had effects, so it still fails with
-    /// the exit reason. So do streams, and a call of a process that looks like a chunk of one:
-    /// it has no timeout, and the seventh and eighth bytes of its payload are zero.
+    /// It applies to each server that exits after the node has begun to stop its processes, and also to
+    /// system requests such as `stop`. These calls still fail with the exit reason:
+    ///
+    /// - a request that the server has stored or postponed, or that an actor which wraps the server has
+    ///   seen, because it may have had effects,
+    /// - the calls between the library's services on different nodes, and
+    /// - those of streams. A process's call without a timeout can look like a chunk of a stream.
     pub refuse_queued_at_shutdown: bool,
 }
 

@@ -28,6 +28,8 @@ use tokio::time::{Instant, timeout_at};
 const MAX_DENIAL_DELAY: Duration = Duration::from_secs(10);
 /// How long a server may lag behind another's denial, where that denial is probably right.
 const GRACE: Duration = Duration::from_millis(100);
+/// How long an answer waits for the open queries about names that come earlier in the search list.
+const EARLIER_NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The name servers for one lookup, which may consist of many queries.
 #[derive(Clone)]
@@ -105,7 +107,7 @@ impl<R> NameServers<R> {
     /// informative error.
     ///
     /// Each server is asked for the next candidate once it has failed on the current one, or `GRACE`
-    /// after another server has. Its earlier queries stay open.
+    /// after another server has. Its earlier queries stay open, and their answers take precedence.
     pub(super) async fn ask<'a, T, F: Future<Output = Result<T, NetError>>>(
         &'a self,
         name: Name,
@@ -123,9 +125,12 @@ impl<R> NameServers<R> {
         let mut latest = vec![(0, Instant::now()); self.resolvers.len()];
         let mut failed_at: Vec<Option<Instant>> = vec![None; last];
         let mut errors = Vec::new();
+        // The candidate of each open query, and the answer for the earliest candidate so far.
+        let mut open = vec![0; self.resolvers.len()];
+        let mut best: Option<(usize, usize, T)> = None;
         let mut deadline = self.is_fallback.then(|| Instant::now() + self.denial_delay);
 
-        loop {
+        while best.as_ref().is_none_or(|(first, ..)| open.iter().any(|other| other < first)) {
             let skips = latest.iter().enumerate().filter_map(|(server, (candidate, sent_at))| {
                 Some(((*failed_at.get(*candidate)?)?.max(*sent_at) + GRACE, Some(server)))
             });
@@ -134,12 +139,21 @@ impl<R> NameServers<R> {
                 Some((at, lagging)) => timeout_at(at, responses.next()).await.map_err(|_| lagging),
                 None => Ok(responses.next().await),
             };
+            if let Ok(Some((_, candidate, _))) = &response
+                && let Some(index) = open.iter().position(|other| other == candidate)
+            {
+                open.swap_remove(index);
+            }
+
             let server = match response {
-                Ok(None) | Err(None) => return Err(self.best_error(errors)),
+                Ok(None) | Err(None) => break,
                 Err(Some(lagging)) => lagging,
-                Ok(Some((server, _, Ok(answer)))) => {
-                    _ = self.source.set(server);
-                    return Ok(answer);
+                Ok(Some((server, candidate, Ok(answer)))) => {
+                    let timeout = Instant::now() + EARLIER_NAMES_TIMEOUT;
+                    deadline = Some(deadline.map_or(timeout, |at| at.min(timeout)));
+                    best.take_if(|(first, ..)| candidate < *first);
+                    best.get_or_insert((candidate, server, answer));
+                    continue;
                 }
                 Ok(Some((server, candidate, Err(error)))) if candidate == last => {
                     deadline =
@@ -157,8 +171,13 @@ impl<R> NameServers<R> {
             };
             let next = latest[server].0 + 1;
             latest[server] = (next, Instant::now());
+            open.push(next);
             responses.push(send(server, next));
         }
+
+        let Some((_, server, answer)) = best else { return Err(self.best_error(errors)) };
+        _ = self.source.set(server);
+        Ok(answer)
     }
 
     /// When to stop waiting for the other servers after this error. A target that the source of its
@@ -294,10 +313,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_server_that_stalls_on_one_candidate_is_asked_for_the_next() {
         let denial = || denies(ResponseCode::NXDomain);
-        let grace = GRACE.as_millis();
+        let longest = (GRACE + EARLIER_NAMES_TIMEOUT).as_millis();
         // The internal server's responses for `a.` and `a.corp.`, which of them wins, and when.
         let cases = [
-            ([SILENT, (1, Ok(()))], "a.corp.", grace + 2),
+            ([SILENT, (1, Ok(()))], "a.corp.", longest + 2),
+            ([(300, Ok(())), (1, Ok(()))], "a.", 300),
             ([(50, Ok(())), (1, Ok(()))], "a.", 50),
             ([(3_000, Ok(())), denial()], "a.", 3_000),
         ];

@@ -38,6 +38,10 @@ use crate::wire::{Destination, ProcessAt};
 /// The driver owns the actor's mailbox and passes it one input at a time. After each input it
 /// performs the [`Effect`]s in order. Effects for a slow receiver are queued while the actor keeps
 /// running: see `Output`.
+///
+/// An actor may wrap a behavior and pass its inputs on. The behavior can still shed a request that it
+/// has been passed, and its caller may then retry it. So let the wrapper do nothing with such a
+/// request that must not happen twice.
 pub trait Actor: fmt::Debug + core::marker::Send {
     /// Called once, before the first input.
     fn start(&mut self, cx: &mut ActorContext<'_>) {

@@ -54,7 +54,7 @@ async fn a_stalled_fence_write_delays_no_stop_but_keeps_the_next_incarnation_out
         // Opening a named pipe stalls until its other end is opened.
         let pipe = directory.path().join(format!("fence-{}.new", a.id()));
         assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-        while let Ok(Ok(_)) = timeout(Duration::from_millis(500), lease.fence()).await {}
+        while let Ok(Ok(_)) = timeout(Duration::from_secs(2), lease.fence()).await {}
         drop(holder);
 
         let stop = async { if is_abort { a.abort().await } else { a.shutdown().await } };
