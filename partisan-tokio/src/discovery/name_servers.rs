@@ -326,7 +326,7 @@ mod tests {
             servers.search = vec!["corp".parse().unwrap()];
             let respond = async |script: &[Scripted; 2], name: Name| {
                 let (millis, response) = script[usize::from(name.num_labels()) - 1].clone();
-                tokio::time::sleep(Duration::from_millis(millis)).await;
+                sleep_until(Instant::now() + Duration::from_millis(millis)).await;
                 response.map(|()| name.to_ascii())
             };
             let began = Instant::now();

@@ -150,9 +150,13 @@ mod tests {
     fn the_drop_of_a_runtime_waits_for_an_operation_that_has_begun() {
         for mut builder in [Builder::new_current_thread(), Builder::new_multi_thread()] {
             let runtime = builder.build().unwrap();
+            // The runtime drops its tasks first, and only that lets the operation go on.
+            let (held_by_task, shutdown) = mpsc::channel::<()>();
+            runtime.spawn(std::future::pending().map(move |()| drop(held_by_task)));
             let (finish, finished) = mpsc::channel();
             let work = move || {
-                thread::sleep(Duration::from_millis(100));
+                _ = shutdown.recv();
+                (0..1_000).for_each(|_| thread::yield_now());
                 Ok(finish.send(()))
             };
             runtime.block_on(async { FileWorker::default().run(work).now_or_never() });

@@ -2,13 +2,11 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::time::Duration;
 
 use partisan_tokio::operations::{HttpOptions, HttpServer};
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::sleep;
 
-use crate::support::{DEADLINE, soon, start};
+use crate::support::{DEADLINE, poll_delay, soon, start};
 
 /// The node's runtime, the caller's runtime and the server. Neither runs outside of `block_on`.
 fn serve() -> (Runtime, Runtime, HttpServer) {
@@ -25,7 +23,7 @@ fn a_caller_that_stops_running_strands_no_request() {
     let (home, caller, server) = serve();
     let mut client = TcpStream::connect(server.addresses()[0]).unwrap();
     // Only the caller's runtime runs, so it accepts the connection.
-    caller.block_on(async { sleep(Duration::from_millis(5)).await });
+    caller.block_on(poll_delay());
 
     let request = move || {
         client.set_read_timeout(Some(DEADLINE)).unwrap();

@@ -15,7 +15,9 @@ use partisan_tokio::{Contact, Node, StartError, erlang};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-use crate::support::{DEADLINE, contact, pair_of, settings, simulated_pair, soon, start};
+use crate::support::{
+    DEADLINE, contact, pair_of, pass, poll_delay, settings, simulated_pair, soon, start,
+};
 
 /// A runtime for nodes, which runs on another thread than the test.
 fn node_runtime() -> Runtime {
@@ -96,7 +98,7 @@ fn a_provider_waits_for_a_caller_whose_runtime_is_not_running() {
 
     let caller = caller_runtime();
     let _discovery = caller.block_on(async { a.discover(provider) });
-    home.block_on(async { tokio::time::sleep(Duration::from_secs(200)).await });
+    home.block_on(pass(Duration::from_secs(200)));
     assert!(lookups.try_recv().is_err());
     assert_eq!(caller.metrics().num_alive_tasks(), 1);
 
@@ -161,7 +163,8 @@ impl BroadcastHandler for Store {
         _ = self.merges.send(());
         if std::mem::take(&mut self.is_first) {
             let _guard = AbortOnPanic;
-            tokio::time::sleep(DEADLINE * 2).await;
+            // This waits on a timer of the runtime that is about to end.
+            _ = tokio::time::timeout(DEADLINE * 2, std::future::pending::<()>()).await;
         }
         Ok(true)
     }
@@ -189,14 +192,17 @@ fn start_two_with_rows(home: &Runtime) -> (Node, Node) {
 
 #[test]
 fn a_merge_goes_on_after_the_runtime_of_its_node_has_ended() {
-    struct Slow(UnboundedSender<()>);
+    struct Slow {
+        steps: UnboundedSender<()>,
+        resume: tokio::sync::mpsc::UnboundedReceiver<()>,
+    }
 
     impl BroadcastHandler for Slow {
         async fn merge(&mut self, _: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
-            for _ in 0..3 {
-                _ = self.0.send(());
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
+            _ = self.steps.send(());
+            self.resume.recv().await;
+            poll_delay().await;
+            _ = self.steps.send(());
             Ok(true)
         }
 
@@ -212,15 +218,16 @@ fn a_merge_goes_on_after_the_runtime_of_its_node_has_ended() {
     let home = node_runtime();
     let (a, b) = start_two_with_rows(&home);
     let (steps, mut progress) = unbounded_channel();
+    let (go_on, resume) = unbounded_channel();
+    let store = Slow { steps, resume };
 
     let caller = caller_runtime();
-    let _registration = caller.block_on(async { a.keep_broadcasts("rows", Slow(steps)) }).unwrap();
+    let _registration = caller.block_on(async { a.keep_broadcasts("rows", store) }).unwrap();
     home.block_on(b.broadcast_bytes("rows", "key".into(), "value".into())).unwrap();
     caller.block_on(soon(progress.recv())).unwrap();
     drop(home);
-    for _ in 0..2 {
-        caller.block_on(soon(progress.recv())).unwrap();
-    }
+    go_on.send(()).unwrap();
+    caller.block_on(soon(progress.recv())).unwrap();
 }
 
 #[test]
