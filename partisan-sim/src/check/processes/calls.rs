@@ -1,10 +1,13 @@
 //! Checks that every call completes exactly once, with its own result.
 
 use bytes::Bytes;
-use partisan_proto::interface::{Lane, ProcessAct, Server};
+use partisan_proto::interface::{Lane, ProcessAct, Request, Servant, Server};
+use partisan_proto::processes::Input;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::types::{CallError, Failure, RequestId, Serial, Target};
-use partisan_proto::{Action, Duration, Event, ExitReason, Instant, Signal};
+use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId, Serial, Target};
+use partisan_proto::{
+    Action, CommandError, Duration, Event, ExitReason, Instant, ProcessId, Signal,
+};
 
 use super::said::answer_to;
 use super::{Truth, id, local};
@@ -33,6 +36,17 @@ struct Asked {
     /// Whether it may wait for a session or a lane before it is sent.
     may_wait: bool,
     lane: Lane,
+    progress: Progress,
+}
+
+/// How far a request has come on the node of its server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    /// It is on its way, is in a mailbox, or was refused.
+    NotBegun,
+    /// It is in a mailbox, on a node with `refuse_queued_at_shutdown`.
+    Refusable,
+    Begun,
 }
 
 impl Outcomes {
@@ -68,6 +82,7 @@ impl Outcomes {
                 let call = Asked {
                     may_wait,
                     lane: *lane,
+                    progress: Progress::NotBegun,
                     server: server.clone(),
                     payload: payload.clone(),
                     at: step.now,
@@ -76,7 +91,30 @@ impl Outcomes {
                 };
                 self.open.insert((step.node, RequestId { owner, number: *number }), call);
             }
+            ProcessAct::Reply { reply_to, result: Err(Failure::Overloaded) } => {
+                self.set_progress(world, reply_to, Progress::NotBegun);
+            }
             _ => {}
+        }
+    }
+
+    fn on_serve(&mut self, world: &World, node: usize, request: &Request) {
+        let core = world.hosts()[node].node();
+        let is_refusable = core.is_some_and(|it| it.config().calls.refuse_queued_at_shutdown);
+        let progress = match request.servant {
+            Servant::Function(_) => Progress::Begun,
+            Servant::Process(_) if is_refusable => Progress::Refusable,
+            Servant::Process(_) => Progress::NotBegun,
+        };
+        self.set_progress(world, &request.reply_to, progress);
+    }
+
+    fn set_progress(&mut self, world: &World, address: &ReplyTo, progress: Progress) {
+        if let Some(caller) = world.number(address.node)
+            && world.hosts()[caller].env.birth == address.birth
+            && let Some(call) = self.open.get_mut(&(caller, address.request))
+        {
+            call.progress = progress;
         }
     }
 
@@ -124,9 +162,13 @@ impl Outcomes {
             (Err(CallError::NoConnection), server) => {
                 is_remote && known.broke_since(step.node, server.node(), call.step)
             }
-            // A call fails as unsent in the step that made it, unless it waited for a session or a lane.
-            (Err(CallError::NotSent(_)), _) => {
-                is_remote && (call.may_wait || call.step == known.step())
+            // A call that has not begun fails as unsent in the step that made it, after it waited for a
+            // session or a lane, or when its connection closes after a go-away.
+            (Err(CallError::NotSent(cause)), server) => {
+                let has_closed = matches!(cause, CommandError::Disconnected(_))
+                    && known.broke_since(step.node, server.node(), call.step);
+                let is_in_time = call.may_wait || call.step == known.step() || has_closed;
+                is_remote && is_in_time && call.progress != Progress::Begun
             }
             (Err(CallError::CallingItself), Server::Process(target)) => match target {
                 Target::Process(process) => *process == local(world, step.node, request.owner),
@@ -135,12 +177,15 @@ impl Outcomes {
             (Err(CallError::Failed(Failure::NoProcess)), Server::Process(target)) => {
                 known.was_absent_since(target, call.step)
             }
-            // Either a lane shed the call, or the server's node was at its request limit.
+            // A lane shed the call, the server's node was at its request limit, or a shutdown left the
+            // call in a mailbox.
             (Err(CallError::Failed(Failure::Overloaded)), server) => {
                 let caller = id(world, step.node);
                 let is_shed = call.timeout.is_some()
                     && known.lanes.was_overloaded_since(caller, server.node(), call.step);
-                is_shed || known.was_full_since(server.node(), call.step)
+                let is_left = call.progress == Progress::Refusable
+                    && matches!(server, Server::Process(it) if known.was_absent_since(it, call.step));
+                is_shed || is_left || known.was_full_since(server.node(), call.step)
             }
             (Err(CallError::Failed(Failure::Exited(reason))), _) => has_exited_with(reason),
             _ => false,
@@ -169,11 +214,24 @@ impl Checker for Outcomes {
                         found.push(Violation::new(kind, step.now, Some(step.node), text));
                     }
                 }
+                Action::Serve(request) => self.on_serve(world, step.node, request),
                 Action::End { process, .. } => self.remove_owner(step.node, *process),
                 _ => {}
             }
         }
         self.end_waits(world, step.node);
+    }
+
+    fn on_input(
+        &mut self,
+        world: &World,
+        _: usize,
+        (_, input): (ProcessId, &Input),
+        _: &mut Vec<Violation>,
+    ) {
+        if let Input::Request { reply_to, .. } = input {
+            self.set_progress(world, reply_to, Progress::Begun);
+        }
     }
 
     fn on_crash(&mut self, _: &World, node: usize) {

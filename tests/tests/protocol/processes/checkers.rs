@@ -7,6 +7,7 @@ use bytes::Bytes;
 use partisan_proto::config::DeliveryConfig;
 use partisan_proto::interface::{Lane, ProcessAct, Server};
 use partisan_proto::processes::Input;
+use partisan_proto::types::planted::Bug;
 use partisan_proto::types::{CallError, CloseReason, Failure, Instance, Serial, Target, Ticket};
 use partisan_proto::wire::{ControlMessage, Destination, Frame, ProcessAt, ProcessMessage};
 use partisan_proto::{
@@ -23,14 +24,21 @@ use partisan_sim::run::workload::{Load, Work};
 use partisan_sim::world::{Happened, Restart, Step};
 use partisan_sim::{InFlight, Scenario, Verdict, World, WorldOptions};
 
+use super::{run_one_second, signals};
+use crate::actors::Probe;
+
 const ROAD: Road = Road { channel: 1, key: Some(0) };
 
 /// Three connected nodes with processes and all checkers.
 fn cluster() -> (World, Truth) {
+    cluster_with(Config::default())
+}
+
+fn cluster_with(config: Config) -> (World, Truth) {
     let wide = (ChannelName::new("wide").unwrap(), ChannelOptions::lanes(3));
     let delivery = DeliveryConfig { labels: labels(), ..DeliveryConfig::default() };
     let channels = Channels::new([wide]).unwrap();
-    let config = Arc::new(Config { channels, delivery, ..Config::default() });
+    let config = Arc::new(Config { channels, delivery, ..config });
     let mut world = World::new(WorldOptions { seed: 1, config, ..WorldOptions::default() });
     let truth = Truth::default();
     processes::watch(&mut world, &truth);
@@ -194,6 +202,76 @@ fn repeated_and_false_call_outcomes_are_reported() {
     assert_eq!(found(remote.clone(), &[CallError::NoConnection]), [ViolationKind::Call]);
     let overloaded = CallError::Failed(Failure::Overloaded);
     assert_eq!(found(remote, &[overloaded]), [ViolationKind::Call]);
+}
+
+/// Calls a process from node 0, lets `meanwhile` act, and returns the call's error.
+fn error_of_call(
+    world: &mut World,
+    server: ProcessId,
+    meanwhile: impl FnOnce(&mut World),
+) -> CallError {
+    let server = Server::Process(server.into());
+    let (_, inputs) = Probe::spawn(world, 0, move |cx| _ = cx.call(server, "?".into(), None));
+    meanwhile(world);
+    world.run_for(Duration::from_secs(60));
+    match &signals(&inputs)[..] {
+        [Signal::Answer { result: Err(error), .. }] => error.clone(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_call_that_a_shutdown_has_not_begun_may_fail_as_unsent() {
+    let (mut world, _) = cluster();
+    let server = world.processes(1)[0];
+    // The request is still on its way when the node closes its sessions.
+    world.rule(|it: &InFlight<'_>| match it.frame {
+        Frame::Request { .. } => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+
+    let error = error_of_call(&mut world, server, |world| {
+        run_one_second(world);
+        world.shut_down(1, Duration::from_secs(1));
+    });
+    assert_eq!(error, CallError::NotSent(CommandError::Disconnected(server.node)));
+    assert_eq!(world.violations(), []);
+}
+
+#[test]
+fn a_call_that_a_shutdown_leaves_in_a_mailbox_may_be_refused() {
+    let mut config = Config::default();
+    config.calls.refuse_queued_at_shutdown = true;
+    let (mut world, _) = cluster_with(config);
+    let (server, _) = Probe::spawn(&mut world, 1, |_| {});
+    run_one_second(&mut world);
+    world.pause_receiver(1, &Destination::of(&server.into()));
+
+    let error = error_of_call(&mut world, server, |world| {
+        run_one_second(world);
+        world.shut_down(1, Duration::from_secs(1));
+    });
+    assert_eq!(error, CallError::Failed(Failure::Overloaded));
+    assert_eq!(world.violations(), []);
+}
+
+#[test]
+fn a_call_that_has_begun_and_fails_as_unsent_is_reported() {
+    let (mut world, _) = cluster();
+    let _planted = Bug::TrustsClosedLane.plant_until_dropped();
+    let (server, _) = Probe::spawn(&mut world, 1, |_| {});
+    world.rule(|it: &InFlight<'_>| match it.frame {
+        Frame::Reply { .. } => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+
+    let error = error_of_call(&mut world, server, |world| {
+        run_one_second(world);
+        world.crash(1);
+    });
+    assert!(matches!(error, CallError::NotSent(_)), "{error:?}");
+    let kinds = Vec::from_iter(world.violations().iter().map(|violation| violation.kind));
+    assert_eq!(kinds, [ViolationKind::Call]);
 }
 
 #[test]
