@@ -35,6 +35,7 @@ const TTL_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// For SRV records and TTLs, all of the system's name servers are asked at once, and the first
 /// answer wins. A denial counts only if no other server answers within the resolver's timeout. But
 /// if the server that returned an SRV record does not know its target, the others get only 100 ms.
+/// An SRV answer waits up to 1 s for the earlier names of the search list; a trailing dot avoids that.
 #[derive(Clone, Debug)]
 pub struct Dns {
     records: Records,
@@ -112,6 +113,7 @@ impl Dns {
         let Some(servers) = NameServers::of_system().ok().filter(|it| !it.is_fallback) else {
             return Ok((found, self.every));
         };
+        let servers = servers.with_short_wait();
         let ttl = match timeout(TTL_QUERY_TIMEOUT, addresses(&servers, name, port)).await {
             Ok(Ok((recorded, ttl))) if recorded == found => ttl,
             _ => self.every,

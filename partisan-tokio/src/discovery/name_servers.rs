@@ -7,7 +7,8 @@
 //! wins.
 //!
 //! This module also walks the search list, because an internal server may stall on a name outside
-//! its zone, and hickory would not ask it for the next one in time.
+//! its zone, and hickory would not ask it for the next one in time. An answer waits a moment for
+//! the names that come earlier in that list.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -28,7 +29,7 @@ use tokio::time::{Instant, timeout_at};
 const MAX_DENIAL_DELAY: Duration = Duration::from_secs(10);
 /// How long a server may lag behind another's denial, where that denial is probably right.
 const GRACE: Duration = Duration::from_millis(100);
-/// How long an answer waits for the open queries about names that come earlier in the search list.
+/// The usual wait for the open queries about names that come earlier in the search list.
 const EARLIER_NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The name servers for one lookup, which may consist of many queries.
@@ -37,6 +38,8 @@ pub(super) struct NameServers<R = TokioResolver> {
     resolvers: Arc<[R]>,
     /// How long a denial waits for the answers of the other servers.
     denial_delay: Duration,
+    /// How long an answer waits for the open queries about earlier names.
+    earlier_names_timeout: Duration,
     search: Vec<Name>,
     /// A name with at least this many dots is tried as it is before the search list.
     ndots: usize,
@@ -83,11 +86,17 @@ impl<R> NameServers<R> {
         Self {
             resolvers: resolvers.into(),
             denial_delay,
+            earlier_names_timeout: EARLIER_NAMES_TIMEOUT,
             search: Vec::new(),
             ndots: 0,
             is_fallback: false,
             source: Arc::default(),
         }
+    }
+
+    /// Shortens the wait for earlier names, for a caller with a short deadline that verifies the answer.
+    pub(super) fn with_short_wait(self) -> Self {
+        Self { earlier_names_timeout: GRACE, ..self }
     }
 
     /// The fully qualified names that `name` may stand for, in the order of the C library.
@@ -149,7 +158,7 @@ impl<R> NameServers<R> {
                 Ok(None) | Err(None) => break,
                 Err(Some(lagging)) => lagging,
                 Ok(Some((server, candidate, Ok(answer)))) => {
-                    let timeout = Instant::now() + EARLIER_NAMES_TIMEOUT;
+                    let timeout = Instant::now() + self.earlier_names_timeout;
                     deadline = Some(deadline.map_or(timeout, |at| at.min(timeout)));
                     best.take_if(|(first, ..)| candidate < *first);
                     best.get_or_insert((candidate, server, answer));
@@ -333,6 +342,22 @@ mod tests {
             assert_eq!(servers.ask("a".parse().unwrap(), respond).await.unwrap(), winner);
             assert_eq!(began.elapsed().as_millis(), millis);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_short_wait_leaves_time_for_a_ttl_beside_a_silent_server() {
+        let working = [denies(ResponseCode::NXDomain), (1, Ok(()))];
+        let mut servers = NameServers::new(vec![working, [SILENT; 2]], DELAY).with_short_wait();
+        servers.search = vec!["corp".parse().unwrap()];
+        let respond = async |script: &[Scripted; 2], name: Name| {
+            let (millis, response) = script[usize::from(name.num_labels()) - 1].clone();
+            sleep_until(Instant::now() + Duration::from_millis(millis)).await;
+            response
+        };
+
+        let began = Instant::now();
+        servers.ask("a".parse().unwrap(), respond).await.unwrap();
+        assert_eq!(began.elapsed().as_millis(), GRACE.as_millis() + 2);
     }
 
     #[tokio::test(start_paused = true)]
