@@ -53,6 +53,8 @@ pub struct NodeHost {
     pub(crate) paused: bool,
     /// Whether `env.processes` is present.
     pub(crate) has_processes: bool,
+    /// Whether the node has ever begun a graceful shutdown.
+    pub(crate) has_shut_down: bool,
     pub(crate) env: Box<Environment>,
 }
 
@@ -164,6 +166,7 @@ impl NodeHost {
             wake_generation: 0,
             paused: false,
             has_processes: false,
+            has_shut_down: false,
             env: Box::new(env),
         }
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use partisan_proto::interface::{Lane, ProcessAct, Request, Servant, Server};
 use partisan_proto::processes::Input;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId, Serial, Target};
 use partisan_proto::{
     Action, CommandError, Duration, Event, ExitReason, Instant, ProcessId, Signal,
@@ -24,6 +24,8 @@ const GRACE: Duration = Duration::from_secs(1);
 pub struct Outcomes {
     truth: Truth,
     open: OrderedMap<(usize, RequestId), Asked>,
+    /// The calls that have failed as unsent after a go-away. None of them may begin later.
+    unsent: OrderedSet<ReplyTo>,
 }
 
 #[derive(Debug)]
@@ -53,7 +55,7 @@ impl Outcomes {
     /// Creates a checker that compares against this ground truth.
     #[must_use]
     pub const fn new(truth: Truth) -> Self {
-        Self { truth, open: OrderedMap::new() }
+        Self { truth, open: OrderedMap::new(), unsent: OrderedSet::new() }
     }
 
     fn on_process_action(
@@ -91,22 +93,44 @@ impl Outcomes {
                 };
                 self.open.insert((step.node, RequestId { owner, number: *number }), call);
             }
-            ProcessAct::Reply { reply_to, result: Err(Failure::Overloaded) } => {
+            ProcessAct::Reply { reply_to, result: Err(failure) }
+                if !CallError::Failed(failure.clone()).may_have_run() =>
+            {
                 self.set_progress(world, reply_to, Progress::NotBegun);
             }
             _ => {}
         }
     }
 
-    fn on_serve(&mut self, world: &World, node: usize, request: &Request) {
+    fn on_serve(
+        &mut self,
+        world: &World,
+        node: usize,
+        request: &Request,
+        found: &mut Vec<Violation>,
+    ) {
         let core = world.hosts()[node].node();
         let is_refusable = core.is_some_and(|it| it.config().calls.refuse_queued_at_shutdown);
         let progress = match request.servant {
-            Servant::Function(_) => Progress::Begun,
+            Servant::Function(_) => return self.on_begun(world, node, &request.reply_to, found),
             Servant::Process(_) if is_refusable => Progress::Refusable,
             Servant::Process(_) => Progress::NotBegun,
         };
         self.set_progress(world, &request.reply_to, progress);
+    }
+
+    fn on_begun(
+        &mut self,
+        world: &World,
+        node: usize,
+        address: &ReplyTo,
+        found: &mut Vec<Violation>,
+    ) {
+        self.set_progress(world, address, Progress::Begun);
+        if self.unsent.remove(address) {
+            let text = format!("{address:?} begins, although it has failed as unsent");
+            found.push(Violation::new(ViolationKind::Call, world.now(), Some(node), text));
+        }
     }
 
     fn set_progress(&mut self, world: &World, address: &ReplyTo, progress: Progress) {
@@ -149,6 +173,8 @@ impl Outcomes {
 
         let is_remote = call.server.node() != id(world, step.node);
         let known = self.truth.known();
+        let has_shut_down =
+            world.number(call.server.node()).is_some_and(|it| world.hosts()[it].has_shut_down);
         let has_exited_with = |reason: &ExitReason| match &call.server {
             Server::Process(target) => known.has_exited_with(target, reason),
             Server::Function(..) => false,
@@ -165,9 +191,14 @@ impl Outcomes {
             // A call that has not begun fails as unsent in the step that made it, after it waited for a
             // session or a lane, or when its connection closes after a go-away.
             (Err(CallError::NotSent(cause)), server) => {
-                let has_closed = matches!(cause, CommandError::Disconnected(_))
+                let has_gone_away = has_shut_down
+                    && matches!(cause, CommandError::Disconnected(_))
                     && known.broke_since(step.node, server.node(), call.step);
-                let is_in_time = call.may_wait || call.step == known.step() || has_closed;
+                if has_gone_away {
+                    let ProcessId { node, birth, .. } = local(world, step.node, request.owner);
+                    self.unsent.insert(ReplyTo { node, birth, request });
+                }
+                let is_in_time = call.may_wait || call.step == known.step() || has_gone_away;
                 is_remote && is_in_time && call.progress != Progress::Begun
             }
             (Err(CallError::CallingItself), Server::Process(target)) => match target {
@@ -183,7 +214,8 @@ impl Outcomes {
                 let caller = id(world, step.node);
                 let is_shed = call.timeout.is_some()
                     && known.lanes.was_overloaded_since(caller, server.node(), call.step);
-                let is_left = call.progress == Progress::Refusable
+                let is_left = has_shut_down
+                    && call.progress == Progress::Refusable
                     && matches!(server, Server::Process(it) if known.was_absent_since(it, call.step));
                 is_shed || is_left || known.was_full_since(server.node(), call.step)
             }
@@ -214,7 +246,7 @@ impl Checker for Outcomes {
                         found.push(Violation::new(kind, step.now, Some(step.node), text));
                     }
                 }
-                Action::Serve(request) => self.on_serve(world, step.node, request),
+                Action::Serve(request) => self.on_serve(world, step.node, request, found),
                 Action::End { process, .. } => self.remove_owner(step.node, *process),
                 _ => {}
             }
@@ -225,12 +257,12 @@ impl Checker for Outcomes {
     fn on_input(
         &mut self,
         world: &World,
-        _: usize,
+        node: usize,
         (_, input): (ProcessId, &Input),
-        _: &mut Vec<Violation>,
+        found: &mut Vec<Violation>,
     ) {
         if let Input::Request { reply_to, .. } = input {
-            self.set_progress(world, reply_to, Progress::Begun);
+            self.on_begun(world, node, reply_to, found);
         }
     }
 

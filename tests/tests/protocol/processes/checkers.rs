@@ -267,7 +267,7 @@ fn a_call_that_has_begun_and_fails_as_unsent_is_reported() {
 
     let error = error_of_call(&mut world, server, |world| {
         run_one_second(world);
-        world.crash(1);
+        world.shut_down(1, Duration::from_secs(1));
     });
     assert!(matches!(error, CallError::NotSent(_)), "{error:?}");
     let kinds = Vec::from_iter(world.violations().iter().map(|violation| violation.kind));
