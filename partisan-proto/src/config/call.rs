@@ -35,7 +35,7 @@ pub struct CallConfig {
     /// Default `false`.
     ///
     /// It applies to each server that exits after the node has begun to stop its processes, and also to
-    /// system requests such as `stop`. These calls still fail with the exit reason:
+    /// system requests such as `stop`. The following still fail with the exit reason:
     ///
     /// - a request that the server has stored or postponed, or that an actor which wraps the server has
     ///   seen, because it may have had effects,
