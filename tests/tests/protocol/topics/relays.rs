@@ -10,7 +10,7 @@ use partisan_proto::processes::groups::GROUP_SERVER;
 use partisan_proto::processes::topics::TopicEvent::{Gap, Message};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Config, Notification};
-use partisan_sim::{Cut, InFlight, World, WorldOptions};
+use partisan_sim::{Cut, InFlight, Verdict, World, WorldOptions};
 
 use super::restarts::{events, publish, start_services, stop, subscribed, subscribed_in};
 use super::{SECOND, Topic, Trial};
@@ -178,6 +178,34 @@ fn a_new_publisher_reaches_its_subscriber_whichever_other_node_is_frozen() {
             let got = Vec::from_iter(events(&trial).into_iter().filter(|it| *it != Gap));
             assert_eq!(got, sent, "seed {seed}: node {frozen} of {nodes} was frozen");
         }
+    }
+}
+
+/// The group lists the subscriber's server too late, so only the search can find it.
+#[test]
+#[ignore = "long tier"]
+fn an_answer_that_overtakes_the_search_still_reaches_the_new_server() {
+    const NODES: usize = 12;
+    for (seed, slow) in (0..3).flat_map(|seed| (0..NODES).map(move |slow| (seed, slow))) {
+        let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
+        let config = Config { manager, ..Config::default() }.into();
+        let options = WorldOptions { seed, config, ..WorldOptions::default() };
+        let (mut world, trial) = subscribed_in(options, NODES);
+        start_services(&mut world, &[]);
+        let node = world.add_node();
+        world.join(node, 0);
+        world.run_for(20 * SECOND);
+
+        drop_frames(&mut world, is_group_traffic);
+        world.rule(move |sent: &InFlight<'_>| match wire_tag(sent) {
+            Some(ROUND) if sent.to == slow => Verdict::Delay(SECOND / 50),
+            _ => Verdict::Pass,
+        });
+        for (server, options) in [Service::Groups, Service::Topics].map(Service::program) {
+            world.spawn_with(node, server, options);
+        }
+        publish(&mut world, &trial, node, 1);
+        assert_eq!(events(&trial), [Message(0)], "seed {seed}: rounds reach node {slow} late");
     }
 }
 

@@ -321,8 +321,12 @@ impl TopicServer {
         }
 
         let heard = self.peers.get(&report.to).map(|peer| peer.round_state.heard);
-        // A child's answer may arrive before the round itself reaches this server.
-        let may_begin = heard.is_some_and(|(round, _)| round < report.round);
+        // Race: a child's answer may arrive before the round itself reaches this server. If that round
+        // is a search, its sender is still unknown here, so the answer could not be relayed yet.
+        let may_begin = match heard {
+            Some((round, _)) => round < report.round,
+            None => !self.rounds.is_declared_dead(report.to),
+        };
         if may_begin
             || heard.is_none_or(|(_, at)| cx.now().since(at) < cx.rtt().scale(HOLD_TIMEOUT))
         {
