@@ -35,6 +35,7 @@
 //! | read about the guarantees | [`processes`], [`messaging`], [`membership`], [`connections`] |
 //! | write a membership manager, or a strategy for the built-in one | [`membership`] |
 //! | run only a membership manager and Plumtree, on your own transport | [`overlay`] |
+//! | keep the channels and lanes to a peer, on your own transport | [`channels`] |
 //! | join a cluster of Erlang nodes | [`erlang`] |
 //! | write a driver around the bare state machine, [`Node`] | [`driver`] |
 //!
@@ -49,6 +50,7 @@ extern crate alloc;
 #[cfg(any(test, feature = "arbitrary", feature = "std"))]
 extern crate std;
 
+pub mod channels;
 pub mod config;
 pub mod connections;
 pub mod driver;

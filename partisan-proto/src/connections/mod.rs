@@ -22,7 +22,7 @@
 //! | Machine | Owns | Uses |
 //! |---|---|---|
 //! | `table/` | Each connection's stage and backpressure | |
-//! | `session/` | One session's lanes and routes, and whether it is in the overlay | The table |
+//! | `session/` | One session's [channels](crate::channels) and routes, and whether it is in the overlay | The table |
 //! | `peers/` | The wanted peers, with their dials and sessions | The table |
 //! | `contacts.rs` | The dials of nodes to join | The table; reads the peers |
 //! | `handshake/` | One connection's hellos and proofs | Its contact; reads the peers |
@@ -109,6 +109,7 @@ use self::liveness::FailureDetector;
 use self::manager_check::PeerManagers;
 use self::peers::Peer;
 use self::session::Session;
+use crate::channels::LaneId;
 use crate::config::Encryption;
 use crate::interface::{Context, LaneFault, Room, Share, Timer};
 use crate::membership::JoinInfo;
@@ -146,8 +147,16 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
+    const fn new(node: NodeId, lane: LaneId) -> Self {
+        Self { node, channel: lane.channel, lane: lane.number }
+    }
+
     const fn membership(node: NodeId) -> Self {
         Self { node, channel: ChannelId::MEMBERSHIP, lane: 0 }
+    }
+
+    const fn lane_id(self) -> LaneId {
+        LaneId { channel: self.channel, number: self.lane }
     }
 
     fn is_membership(self) -> bool {

@@ -22,9 +22,10 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 use core::ops::Index;
 
-use self::awaited::LaneId;
+use self::awaited::AwaitedLane;
 use self::gates::Gates;
 use super::held::HeldReceivers;
+use crate::channels::routing::{select_channel, select_lane};
 use crate::types::planted::Bug;
 use crate::types::shared_map::SharedMap;
 use crate::types::{
@@ -46,7 +47,7 @@ pub struct Routes {
     /// `None` if sessions on demand are disabled.
     gates: Option<Box<Gates>>,
     /// The lanes that are about to open, each with the time until which senders wait for it.
-    awaited: SharedMap<LaneId, Instant>,
+    awaited: SharedMap<AwaitedLane, Instant>,
     /// The destinations that have lost a message during these waits.
     losses: SharedMap<NodeId, NodeLosses>,
     /// Whether this node's driver handles batches of broadcasts.
@@ -338,9 +339,9 @@ impl Routes {
 
         let lane = match key {
             Some(key) if Bug::KeyAmongOpenLanes.is_planted() => {
-                lanes.iter().copied().flatten().cycle().nth(rendezvous(key, lanes.len()))
+                lanes.iter().copied().flatten().cycle().nth(select_lane(key, lanes.len()))
             }
-            Some(key) => lanes[rendezvous(key, lanes.len())],
+            Some(key) => lanes[select_lane(key, lanes.len())],
             None => least_loaded(lanes, load),
         };
         if Bug::FallsBackToDefault.is_planted() && lane.is_none() {
@@ -374,7 +375,7 @@ impl Routes {
         key: u64,
     ) -> Option<ConnectionId> {
         let lanes = self.lanes(self.reachable(node).ok()?, channel).ok()?;
-        lanes[rendezvous(key, lanes.len())]
+        lanes[select_lane(key, lanes.len())]
     }
 
     /// Whether a node accepts a frame of this size now. For frames whose lane is already known.
@@ -404,18 +405,11 @@ impl Routes {
             None => channel,
         };
 
-        let wanted = routes.channels.get(usize::from(channel.0));
-        match wanted.ok_or(CommandError::UnknownChannel(channel.0))? {
-            lanes if !lanes.is_empty() => Ok((channel, lanes)),
-            // A peer may lack even the default channel.
-            _ => self
-                .fallback
-                .and_then(|fallback| {
-                    Some((fallback, routes.channels.get(usize::from(fallback.0))?))
-                })
-                .filter(|(_, lanes)| !lanes.is_empty())
-                .ok_or(CommandError::NoSuchChannel(routes.instance.node)),
-        }
+        let lanes_of = |channel: ChannelId| routes.channels.get(usize::from(channel.0));
+        select_channel(channel, self.fallback, lanes_of).ok_or_else(|| match lanes_of(channel) {
+            Some(_) => CommandError::NoSuchChannel(routes.instance.node),
+            None => CommandError::UnknownChannel(channel.0),
+        })
     }
 
     /// The local channel for a message from `me` to `to`. It differs from `channel` only if that
@@ -625,22 +619,6 @@ impl Routes {
     }
 }
 
-/// Highest random weight hashing (Thaler and Ravishankar). Each key ranks the lanes by a hash of
-/// key and lane. So removing a lane moves only the keys of that lane.
-fn rendezvous(key: u64, lanes: usize) -> usize {
-    let weight = |lane: &usize| mix(key ^ mix(*lane as u64));
-    (0..lanes).max_by_key(weight).unwrap_or(0)
-}
-
-/// The finalizer of SplitMix64. The two nodes of a session may use different functions, but each
-/// node must use the same one during the session.
-const fn mix(number: u64) -> u64 {
-    let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
-}
-
 fn least_loaded(
     lanes: &[Option<ConnectionId>],
     mut load: impl FnMut(ConnectionId) -> usize,
@@ -717,14 +695,6 @@ mod tests {
         used.sort();
         used.dedup();
         assert_eq!(used.len(), 4);
-    }
-
-    #[test]
-    fn removing_a_lane_moves_only_its_keys() {
-        for key in 0..1_000 {
-            let (four, three) = (rendezvous(key, 4), rendezvous(key, 3));
-            assert!(four == three || four == 3, "key {key} moved from {four} to {three}");
-        }
     }
 
     #[test]

@@ -49,6 +49,8 @@ pub enum Bug {
     NeverResumes,
     /// A call whose lane closes is reported as not sent, although the peer has sent no go-away.
     TrustsClosedLane,
+    /// A channel is reported down when one of its lanes closes, although another one is open.
+    ChannelDownWithOpenLane,
 }
 
 #[cfg(not(feature = "unstable-planted-bugs"))]

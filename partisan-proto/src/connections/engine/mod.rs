@@ -19,6 +19,7 @@ use super::on_demand::{Demands, SessionLimit, Usage};
 use super::peers::Peers;
 use super::session::NewSession;
 use super::table::{Origin, Stage, Table};
+use crate::channels::Input;
 use crate::interface::{Action, Change, Context, DialError, Notification, Step, Timer};
 use crate::types::rtt::RttEstimator;
 use crate::types::{CloseReason, ConnectionId, Duration, Incarnation, NodeId, Seed};
@@ -180,7 +181,7 @@ impl Engine {
         if let Some(session) = self.peers.session_mut(node)
             && !session.is_live()
         {
-            session.on_lane_closed(cx, slot);
+            session.update_lanes(cx, Input::Closed { connection });
             cx.change(Change::LaneClosed { node, connection });
             return self.close_if_drained(cx, node);
         }
@@ -192,7 +193,7 @@ impl Engine {
         if open.has_timed_out(cx, reason) {
             session.on_lane_timeout(cx, &self.table, spec, slot.channel);
         }
-        session.on_lane_closed(cx, slot);
+        let redial_at = session.update_lanes(cx, Input::Closed { connection });
 
         // The lane is lost, unless the session's close can no longer be canceled.
         self.cancel_close(cx, node);
@@ -203,7 +204,10 @@ impl Engine {
             return;
         }
         cx.change(Change::LaneClosed { node, connection });
-        session.schedule_redial(cx, slot);
+        slot.begin_wait(cx);
+        if let Some(at) = redial_at {
+            cx.timers.set(slot.timer(), at);
+        }
     }
 
     /// Stops sending to a peer, and waits up to `timeout` for it to close its connections, because

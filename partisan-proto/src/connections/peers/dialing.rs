@@ -5,6 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Peer, Peers};
+use crate::channels::Input;
 use crate::connections::Slot;
 use crate::connections::dial::{Backoff, counted_failures};
 use crate::connections::handshake::Handshake;
@@ -139,6 +140,9 @@ impl Peers {
         if can_dial && !cx.me.stopping {
             let id = table.dial(cx, Origin::For(slot), peer.addresses_for(slot))?;
             peer.set_dialing(slot, Some(id));
+            if let Some(session) = &mut peer.session {
+                session.update_lanes(cx, Input::Dialing { lane: slot.lane_id(), connection: id });
+            }
         }
         Ok(())
     }
@@ -242,7 +246,8 @@ impl Peers {
 
         // Behind a load balancer, the session's address normally leads to another node next time.
         let has_alternative = peer.has_untried_addresses(slot);
-        let lane_failures = peer.session.as_mut().and_then(|session| session.count_failure(slot));
+        let lane_failures =
+            peer.session.as_mut().and_then(|session| session.on_dial_failed(cx, slot));
         let failures = lane_failures.unwrap_or_else(|| peer.count_failure());
         if has_alternative {
             return slot.schedule_now(cx);
@@ -401,8 +406,6 @@ impl Peer {
         if slot.is_membership() {
             self.dialing = id;
             self.dial_kind = 0;
-        } else if let Some(session) = &mut self.session {
-            session.set_dialing(slot, id);
         }
     }
 

@@ -41,13 +41,12 @@ impl Session {
         last_failure: Option<DialError>,
     ) -> Option<(ChannelId, Option<DialError>)> {
         let config = &cx.config.connections;
-        if wants_lanes
-            && let Some(lane) = self.lanes.iter().find(|lane| lane.connection().is_none())
+        if wants_lanes && let Some(lane) = self.channels.lanes().iter().find(|lane| !lane.is_open())
         {
             let since = *self.faults.get_or_insert_default().missing_since.get_or_insert(cx.now);
             let timeout = config.handshake_timeout.saturating_mul(MISSING_TIMEOUTS);
             let error = if lane.failures > 0 { last_failure } else { None };
-            return (cx.now.since(since) >= timeout).then_some((lane.channel, error));
+            return (cx.now.since(since) >= timeout).then_some((lane.id.channel, error));
         }
 
         // Nothing is missing, so only a recent timeout still counts.
@@ -94,7 +93,7 @@ impl Session {
             peer: spec.name().clone(),
             addresses: addresses.cloned().collect(),
             channel: channel.clone(),
-            is_dialer: self.is_connector,
+            is_dialer: self.is_connector(),
             error,
         };
 

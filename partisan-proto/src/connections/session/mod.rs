@@ -1,14 +1,11 @@
 //! A session with one peer, with its channels and lanes.
 //!
-//! - **State:** each lane (`lanes.rs`), their faults (`faults.rs`), whether the manager knows of the
-//!   session (`overlay.rs`), and whether it is closing.
+//! - **State:** the [`PeerChannels`] (`lanes.rs`), the faults of lanes (`faults.rs`), whether the
+//!   manager knows of the session (`overlay.rs`), and whether it is closing.
 //! - **Inputs:** a completed handshake, lanes that open and close, and a goodbye.
 //! - **Outputs:** the peer's routes, and the notifications about the peer and its channels.
 //! - **Invariant:** until a goodbye, the routes list exactly the open lanes. Only a session in the
 //!   overlay reports that its peer or a channel is up or down.
-//!
-//! A session has the channels that both nodes have, each with the smaller of the two parallelism
-//! settings. The membership channel has one lane, because control messages need a single order.
 //!
 //! If a dial races with an existing session, the node pings the peer immediately. So a half-open
 //! session, which only one side still has, closes after one ping timeout.
@@ -25,12 +22,11 @@ pub(super) use self::overlay::OverlayState;
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use self::faults::LaneFaults;
-use self::lanes::Lane;
 use super::on_demand::Usage;
 use super::table::Origin;
+use crate::channels::{Input, PeerChannels};
 use crate::interface::{self, Change, Context, Lanes, PeerRoutes, Timer};
 use crate::types::{
     Address, CloseReason, ConnectionId, Duration, Epoch, Incarnation, Instance, Instant, NodeId,
@@ -63,16 +59,11 @@ pub(crate) struct Session {
     /// This node's incarnation, as the peer knows it.
     local_incarnation: Incarnation,
     epoch: Epoch,
-    /// Whether this side dialed the membership connection. If so, it dials the lanes, too.
-    is_connector: bool,
     /// Where this side dialed the session, unless that is exactly what the peer advertises.
     opened_at: Option<Arc<[Address]>>,
     began: Instant,
     round_trip: Option<Duration>,
-    /// The membership connection first, then every negotiated lane by channel and number.
-    lanes: Vec<Lane>,
-    /// Whether every lane is open.
-    was_complete: bool,
+    channels: PeerChannels,
     /// `None` while nothing is known to be wrong with the lanes.
     faults: Option<Box<LaneFaults>>,
     /// Set once the session is closing, usually because the peer said goodbye. This node still
@@ -94,8 +85,11 @@ impl Session {
         opened_at: Option<Arc<[Address]>>,
     ) -> Self {
         let NewSession { instance, epoch, .. } = *new;
-        let channels = &cx.config.channels;
-        let counts = lanes::negotiate(channels, &new.spec);
+        let ours = &cx.config.channels;
+        let theirs = new.spec.channels();
+        let is_dialer = new.origin != Origin::Accepted;
+        let channels = PeerChannels::new(cx.config, theirs, is_dialer);
+        let lane_counts = ours.iter().map(|(channel, ..)| channels.lanes_of(channel).len() as u8);
 
         let routes = PeerRoutes {
             instance,
@@ -103,21 +97,19 @@ impl Session {
             max_frame: new.max_frame.max(MIN_FRAME_LIMIT),
             anchor: new.connection,
             reads_lz4: new.features & FEATURE_LZ4 != 0,
-            channels: Lanes::none_open(counts.iter().map(|(_, count)| *count)),
+            channels: Lanes::none_open(lane_counts),
         };
         cx.routes.up(routes, new.features);
-        cx.routes.set_common_channels(instance.node, channels.common_with(new.spec.channels()));
+        cx.routes.set_common_channels(instance.node, ours.common_with(theirs));
 
         Self {
             instance,
             local_incarnation: cx.me.instance.incarnation,
             epoch,
-            is_connector: new.origin != Origin::Accepted,
             opened_at,
             began: cx.now,
             round_trip: None,
-            lanes: lanes::all_missing(&counts),
-            was_complete: false,
+            channels,
             faults: None,
             goodbye: None,
             overlay_state: if new.is_on_demand {
@@ -146,8 +138,9 @@ impl Session {
         self.epoch
     }
 
+    /// Whether this side dialed the membership connection. If so, it dials the lanes, too.
     pub(crate) const fn is_connector(&self) -> bool {
-        self.is_connector
+        self.channels.is_dialer()
     }
 
     pub(crate) const fn round_trip(&self) -> Option<Duration> {
@@ -216,6 +209,7 @@ impl Session {
     /// Stops sending, and gives the peer `timeout` to close its connections.
     pub(crate) fn drain(&mut self, cx: &mut Context<'_>, reason: CloseReason, timeout: Duration) {
         self.goodbye = Some(reason);
+        self.update_lanes(cx, Input::Drain);
         cx.routes.down(self.node());
         self.end_waits(cx);
         cx.set_timer(Timer::EndGoodbye(self.node()), timeout);
@@ -236,6 +230,8 @@ pub(crate) const fn close_reason(goodbye: GoodbyeReason) -> CloseReason {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec::Vec;
+
     use super::*;
     use crate::connections::table::Table;
     use crate::connections::tests::fixture::{accepted_session, environment, take_notifications};

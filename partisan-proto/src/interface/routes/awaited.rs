@@ -2,12 +2,13 @@
 //!
 //! Only `connections` decides when such a wait begins and ends: see its module `awaited`.
 
-use super::{Route, Routes, rendezvous};
+use super::{Route, Routes};
+use crate::channels::routing::select_lane;
 use crate::interface::Lane;
 use crate::types::{ChannelId, Instant, NodeId};
 
 /// A peer, a channel and the number of a lane. The membership lane stands for the whole session.
-pub(crate) type LaneId = (NodeId, ChannelId, u8);
+pub(crate) type AwaitedLane = (NodeId, ChannelId, u8);
 
 impl Routes {
     /// Whether this node has no session with `node`, but is about to open one for the overlay.
@@ -34,7 +35,7 @@ impl Routes {
 
         let is_awaited = |number: usize| self.awaited.contains((node, channel, number as u8));
         match key {
-            Some(key) => is_awaited(rendezvous(key, lanes.len())),
+            Some(key) => is_awaited(select_lane(key, lanes.len())),
             None => lanes.iter().all(Option::is_none) && (0..lanes.len()).any(is_awaited),
         }
     }
@@ -49,11 +50,11 @@ impl Routes {
     }
 
     /// The awaited lanes, each with the time at which its wait ends.
-    pub(crate) fn awaited(&self) -> impl Iterator<Item = (LaneId, Instant)> {
+    pub(crate) fn awaited(&self) -> impl Iterator<Item = (AwaitedLane, Instant)> {
         self.awaited.iter().copied()
     }
 
-    pub(crate) fn is_awaited(&self, lane: LaneId) -> bool {
+    pub(crate) fn is_awaited(&self, lane: AwaitedLane) -> bool {
         self.awaited.contains(lane)
     }
 
@@ -61,13 +62,13 @@ impl Routes {
         !self.awaited.is_empty()
     }
 
-    pub(crate) fn begin_wait(&mut self, lane: LaneId, deadline: Instant) {
+    pub(crate) fn begin_wait(&mut self, lane: AwaitedLane, deadline: Instant) {
         self.awaited.insert(lane, deadline);
         self.version += 1;
     }
 
     /// Returns `false` if the lane was not awaited.
-    pub(crate) fn end_wait(&mut self, lane: LaneId) -> bool {
+    pub(crate) fn end_wait(&mut self, lane: AwaitedLane) -> bool {
         let was_awaited = self.awaited.contains(lane);
         self.awaited.remove(lane);
         self.version += u64::from(was_awaited);

@@ -13,7 +13,7 @@ use std::fs;
 use source::{Source, root};
 
 /// The layers of the core, from the top.
-const LAYERS: [&str; 12] = [
+const LAYERS: [&str; 13] = [
     "endpoint",
     "services",
     "node",
@@ -23,6 +23,7 @@ const LAYERS: [&str; 12] = [
     "messaging",
     "membership",
     "interface",
+    "channels",
     "config",
     "wire",
     "types",
