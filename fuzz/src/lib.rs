@@ -11,6 +11,7 @@ mod admission;
 mod arena;
 mod broadcasts;
 mod calls;
+mod channels;
 pub mod corpus;
 mod deliveries;
 mod discovery;
@@ -36,6 +37,7 @@ use arbitrary::{Arbitrary, Unstructured};
 
 pub use admission::admission;
 pub use calls::calls;
+pub use channels::channels;
 pub use discovery::discovery;
 pub use endpoint::{endpoint, tls};
 pub use erlang::{erlang_machine, erlang_term};
@@ -68,6 +70,7 @@ pub const TARGETS: &[Target] = &[
     ("processes", processes),
     ("host", host),
     ("calls", calls),
+    ("channels", channels),
     ("deliveries", deliveries),
     ("admission", admission),
     ("order", order),

@@ -1,6 +1,7 @@
 //! Replays the committed fuzz corpus: every input in the long tier, and a sample in the quick tier.
 
 use partisan_fuzz::corpus;
+use partisan_proto::types::planted::Bug;
 use partisan_sim::tier;
 
 #[test]
@@ -13,6 +14,14 @@ fn every_committed_fuzzer_input_passes() {
             assert!(outcome.is_ok(), "`{input}` of fuzz/corpus/{name}.txt fails");
         }
     }
+}
+
+#[test]
+fn the_corpus_of_channels_finds_its_planted_bug() {
+    let _planted = Bug::ChannelDownWithOpenLane.plant_until_dropped();
+    let fails =
+        |data: &Vec<u8>| std::panic::catch_unwind(|| partisan_fuzz::channels(data)).is_err();
+    assert!(corpus::read("channels").unwrap().values().any(fails));
 }
 
 #[test]
