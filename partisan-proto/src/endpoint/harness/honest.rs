@@ -19,17 +19,18 @@ const MAX_TIME: Duration = Duration::from_secs(3_600);
 /// Most values get at most this much of the input, because a byte string would take half of the rest.
 const VALUE_BYTES: usize = 128;
 
-pub(super) fn decode<'a>(harness: &'a Harness, input: &[u8]) -> Vec<Step<'a>> {
+pub(super) fn decode<'a>(harness: &'a Harness, input: &[u8]) -> Vec<(usize, Step<'a>)> {
     let mut decoder = Decoder { harness, input };
     let enabled_faults = decoder.byte();
     let mut steps = Vec::new();
     let mut time = Duration::ZERO;
     while !decoder.input.is_empty() && steps.len() < MAX_STEPS && time < MAX_TIME {
+        let offset = input.len() - decoder.input.len();
         let step = decoder.step(enabled_faults);
         if let Some(Step::Wait(span)) = step {
             time += span;
         }
-        steps.extend(step);
+        steps.extend(step.map(|step| (offset, step)));
     }
     steps
 }

@@ -56,12 +56,15 @@ struct ClientAction {
     typed: u8,
 }
 
-pub(super) fn decode<'a>(harness: &'a Harness, input: &[u8]) -> Vec<Step<'a>> {
+pub(super) fn decode<'a>(harness: &'a Harness, input: &[u8]) -> Vec<(usize, Step<'a>)> {
     let data = &mut Unstructured::new(input);
     let mut steps = Vec::new();
     for _ in 0..MAX_STEPS {
-        let Some(Ok(choice)) = (!data.is_empty()).then(|| data.arbitrary()) else { break };
-        steps.extend(match choice {
+        let Some(rest) = data.peek_bytes(1) else { break };
+        // The remaining length would not do, because `arbitrary` also takes bytes from the end.
+        let offset = rest.as_ptr().addr() - input.as_ptr().addr();
+        let Ok(choice) = data.arbitrary() else { break };
+        let step = match choice {
             Choice::Wait(millis) => Some(Step::Wait(Duration::from_millis(millis.into()))),
             Choice::Turn => Some(Step::Turn),
             Choice::Send(action) => action.decode(harness, data, Operation::Send),
@@ -69,7 +72,8 @@ pub(super) fn decode<'a>(harness: &'a Harness, input: &[u8]) -> Vec<Step<'a>> {
                 action.decode(harness, data, Operation::Call(Duration::from_millis(millis.into())))
             }
             Choice::Fault(fault) => fault.decode(harness, data),
-        });
+        };
+        steps.extend(step.map(|step| (offset, step)));
     }
     steps
 }

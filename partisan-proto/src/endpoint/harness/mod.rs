@@ -27,6 +27,7 @@ use crate::node::NodeOptions;
 use crate::processes::Actor;
 use crate::processes::behaviour::{Protocol, ServerRef, SupervisorProcess};
 use crate::processes::description::{Description, Meaning, Payload};
+use crate::services::startup::Service;
 use crate::types::{CommandError, ConfigError, ExitReason, ProcessName};
 use crate::wire::{ControlMessage, Custom};
 
@@ -41,7 +42,8 @@ use crate::wire::{ControlMessage, Custom};
 /// [`Harness::honest`].
 ///
 /// Panics are not caught, so that the fuzzer sees them. The same input gives the same run.
-/// [`Harness::describe`] lists its steps.
+/// [`Harness::describe`] lists its steps, and [`Harness::shrink`] removes those that a failure does
+/// not need.
 ///
 /// ```
 /// use partisan_proto::ProcessName;
@@ -68,10 +70,12 @@ use crate::wire::{ControlMessage, Custom};
 ///
 /// The nodes connect before the input is read, because a fuzzer would never produce a valid
 /// handshake. For the same reason, calls and casts are generated as values of the server's types.
+/// Replies are not fed back into later calls, so a client never presents a token that it was given.
 #[derive(Default)]
 #[doc(alias = "fuzzing")]
 pub struct Harness {
     programs: Vec<Program>,
+    services: Vec<Service>,
     options: Option<Box<ChangeOptions>>,
     manager: Option<MakeManager>,
     custom: Option<Generator<ControlMessage>>,
@@ -101,7 +105,7 @@ pub enum HarnessError {
     /// A node did not start.
     #[error("a node did not start: {0}")]
     Start(#[from] StartError),
-    /// A node refused an actor or the join.
+    /// A node refused an actor, a service or the join.
     #[error("a node refused an actor or the join: {0}")]
     Refused(#[from] CommandError),
     /// The join opened no session.
@@ -184,6 +188,21 @@ impl Harness {
         harness
     }
 
+    /// Starts a cluster service on each node, before its actors and again after each restart. Call
+    /// this once for each service that the actors use. [`Service::Topics`] includes
+    /// [`Service::Groups`]. An input keeps its steps, because no client addresses a service.
+    ///
+    /// To list the voters of [`Service::Leases`], use the names `node0@memory`, `node1@memory` and,
+    /// among [honest](Harness::honest) nodes, `node2@memory`.
+    #[must_use]
+    pub fn service(mut self, service: Service) -> Self {
+        if matches!(service, Service::Topics) {
+            self.services.push(Service::Groups);
+        }
+        self.services.push(service);
+        self
+    }
+
     /// Changes the options of the node with this number before each start.
     #[must_use]
     pub fn options(mut self, change: impl Fn(usize, &mut EndpointOptions) + 'static) -> Self {
@@ -216,7 +235,7 @@ impl Harness {
     /// [`HarnessError`].
     pub fn run(&self, input: &[u8]) -> Result<Network, HarnessError> {
         let mut run = Run::start(self)?;
-        self.decode(input).into_iter().try_for_each(|step| run.perform(step))?;
+        self.decode(input).into_iter().try_for_each(|(_, step)| run.perform(step))?;
         run.finish()
     }
 
@@ -227,11 +246,50 @@ impl Harness {
         self.decode(input)
             .iter()
             .zip(1..)
-            .map(|(step, number)| format!("{number}. {step}\n"))
+            .map(|((_, step), number)| format!("{number}. {step}\n"))
             .collect()
     }
 
-    fn decode(&self, input: &[u8]) -> Vec<Step<'_>> {
+    /// Removes steps from a failing input, until `is_failing` no longer holds without any one of them.
+    /// Returns the shorter input, whose few steps [`Harness::describe`] can list.
+    ///
+    /// `is_failing` typically calls [`Harness::run`] within `catch_unwind`, or checks the network
+    /// that it returns. If the code may have several bugs, let it compare the panic's message, or the
+    /// result may show another one.
+    #[must_use]
+    pub fn shrink(&self, input: &[u8], mut is_failing: impl FnMut(&[u8]) -> bool) -> Vec<u8> {
+        let mut best = input.to_vec();
+        // As in delta debugging, remove runs of `count` steps, and halve that count.
+        let mut count = self.decode(input).len();
+        while count > 0 {
+            let size_before = best.len();
+            let mut first = 0;
+            while let Some(candidate) = self.without_steps(&best, first, count) {
+                if is_failing(&candidate) {
+                    best = candidate;
+                } else {
+                    first += count;
+                }
+            }
+
+            // The removal of one step may have made an earlier one unnecessary.
+            if count > 1 || best.len() == size_before {
+                count /= 2;
+            }
+        }
+        best
+    }
+
+    /// The input without up to `count` steps from `first` on, or `None` if it has no such step.
+    fn without_steps(&self, input: &[u8], first: usize, count: usize) -> Option<Vec<u8>> {
+        let steps = self.decode(input);
+        let offset = |index: usize| steps.get(index).map(|(offset, _)| *offset);
+        let end = offset(first + count).unwrap_or(input.len());
+        Some([&input[..offset(first)?], &input[end..]].concat())
+    }
+
+    /// The steps of an input, each with the offset of its first byte.
+    fn decode(&self, input: &[u8]) -> Vec<(usize, Step<'_>)> {
         if self.is_honest { honest::decode(self, input) } else { hostile::decode(self, input) }
     }
 

@@ -234,6 +234,15 @@ impl<'a> Run<'a> {
     }
 
     fn spawn_all(&mut self, node: usize) -> Result<Processes, CommandError> {
+        let now = self.network.now();
+        let endpoint = &mut self.network[node];
+        for service in &self.harness.services {
+            // The roster or an earlier service may have brought this one along.
+            if endpoint.node().whereis(&service.name()).is_none() {
+                endpoint.start_service(now, service.clone())?;
+            }
+        }
+
         let programs = 0..self.harness.programs.len();
         let clients = 0..if self.harness.is_honest { honest::CLIENTS_PER_NODE } else { 1 };
         Ok(Processes {

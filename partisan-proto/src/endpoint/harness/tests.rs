@@ -5,11 +5,13 @@ use std::string::ToString;
 use std::sync::{Arc, Mutex};
 
 use super::*;
-use crate::interface::{Signal, SpawnOptions};
+use crate::interface::{Server, Signal, SpawnOptions};
 use crate::processes::behaviour::supervisor::Strategy;
 use crate::processes::behaviour::*;
 use crate::processes::testing::name;
 use crate::processes::{ActorContext, Input};
+use crate::services::groups::{GroupCall, GroupServer};
+use crate::services::leases::LeaseOptions;
 use crate::types::{Duration, Random};
 
 struct Division;
@@ -50,6 +52,30 @@ fn random_inputs_reach_a_panic_in_a_handler() {
     let panics = |seed| catch_unwind(AssertUnwindSafe(|| harness(true).run(&input(seed))));
     let seed = (0..=255).find(|seed| panics(*seed).is_err()).expect("an input finds it");
     assert!(harness(false).run(&input(seed)).is_ok(), "the panic is the handler's");
+}
+
+#[test]
+fn a_failing_input_shrinks_to_the_step_that_matters() {
+    let harness = harness(true).honest();
+    let panics = |input: &[u8]| catch_unwind(AssertUnwindSafe(|| harness.run(input))).is_err();
+    // No faults, a wait, a turn, the call that panics, and a wait.
+    let long = [0, 195, 144, 2, 1, 0, 0, 7, 1, 1, 195];
+    assert_eq!(harness.shrink(&long, panics), [0, 2, 1, 0, 0, 7, 1, 1]);
+}
+
+#[test]
+fn shrinking_keeps_steps_that_are_far_apart_and_an_input_that_does_not_fail() {
+    for harness in [harness(false), harness(false).honest()] {
+        // Whether a cast, a crash and a call occur in this order.
+        let is_failing = |input: &[u8]| {
+            let steps = harness.describe(input);
+            let mut lines = steps.lines();
+            ["sends to", "crashes", "calls"].iter().all(|it| lines.any(|line| line.contains(it)))
+        };
+        let long = (0..=255).map(input).find(|input| is_failing(input)).expect("an input has them");
+        assert_eq!(harness.describe(&harness.shrink(&long, is_failing)).lines().count(), 3);
+        assert_eq!(harness.shrink(&long, |_| false), long);
+    }
 }
 
 #[test]
@@ -201,6 +227,44 @@ fn honest_nodes_meet_each_kind_of_fault_and_end_joined_with_their_servers() {
         assert!(witness.has_seen(what), "{what}");
     }
     assert!(!witness.has_seen("raw bytes"));
+}
+
+/// Joins a group at its start, and exits if that fails.
+#[derive(Debug)]
+struct Joiner;
+
+impl Actor for Joiner {
+    fn start(&mut self, cx: &mut ActorContext<'_>) {
+        let join = GroupCall::Join(name("workers"), cx.me());
+        let join = ServerRef::<GroupServer>::write_call(&join).unwrap();
+        let server = crate::types::Target::Name(cx.me().node, Service::Groups.name());
+        _ = cx.call(Server::Process(server), join, None);
+    }
+
+    fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        if let Input::Signal(Signal::Answer { result: Err(_), .. }) = input {
+            cx.end(ExitReason::NoProcess);
+        }
+    }
+}
+
+#[test]
+fn services_start_before_the_actors_also_after_a_restart_and_change_no_step() {
+    let plain = || Harness::new().honest().actor(name("joiner"), || Joiner);
+    assert!(matches!(plain().run(&[]), Err(HarnessError::NotStarted { .. })));
+
+    let voters = ["node0@memory", "node1@memory", "node2@memory"].map(|it| it.parse().unwrap());
+    let leases = Service::Leases(LeaseOptions::new(&voters));
+    let harness = plain().service(Service::Topics).service(leases.clone());
+    let crash = [u8::MAX, 228, 1, 0];
+    assert_eq!(harness.describe(&crash), "1. node 1 crashes and restarts\n");
+    assert_eq!(harness.describe(&input(0)), plain().describe(&input(0)));
+
+    let network = harness.run(&crash).unwrap();
+    for name in [Service::Groups.name(), Service::Topics.name(), leases.name(), name("joiner")] {
+        assert!((0..3).all(|node| network[node].node().whereis(&name).is_some()), "{name}");
+    }
+    assert!(harness.service(Service::Groups).run(&[]).is_ok(), "a service starts only once");
 }
 
 #[test]
