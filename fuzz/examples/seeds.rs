@@ -46,7 +46,7 @@ fn main() -> std::io::Result<()> {
     write_scripts("calls", 12, |random, _| random.bytes(2048))?;
     write_scripts("host", 12, |random, i| random.bytes(256 + i * 96))?;
     write_scripts("deliveries", 40, deliveries)?;
-    for target in ["admission", "channels", "order"] {
+    for target in ["admission", "channels", "monitors", "order"] {
         write_scripts(target, 12, |random, i| random.bytes(256 + i * 128))?;
     }
     for target in ["on_demand", "overlay", "stored_state", "endpoint"] {

@@ -20,6 +20,7 @@ mod erlang;
 mod handshake;
 mod host;
 mod messages;
+mod monitors;
 mod on_demand;
 mod order;
 mod overlay;
@@ -44,6 +45,7 @@ pub use erlang::{erlang_machine, erlang_term};
 pub use handshake::handshake;
 pub use host::host;
 pub use messages::messages;
+pub use monitors::monitors;
 pub use order::order;
 pub use references::references;
 pub use services::{partial_view, services};
@@ -68,6 +70,7 @@ pub const TARGETS: &[Target] = &[
     ("references", references),
     ("messages", messages),
     ("processes", processes),
+    ("monitors", monitors),
     ("host", host),
     ("calls", calls),
     ("channels", channels),

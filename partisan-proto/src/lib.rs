@@ -36,6 +36,7 @@
 //! | write a membership manager, or a strategy for the built-in one | [`membership`] |
 //! | run only a membership manager and Plumtree, on your own transport | [`overlay`] |
 //! | keep the channels and lanes to a peer, on your own transport | [`channels`] |
+//! | run only monitors and links, on your own transport | [`monitors`] |
 //! | join a cluster of Erlang nodes | [`erlang`] |
 //! | write a driver around the bare state machine, [`Node`] | [`driver`] |
 //!
@@ -59,6 +60,7 @@ pub mod erlang;
 pub mod interface;
 pub mod membership;
 pub mod messaging;
+pub mod monitors;
 pub mod overlay;
 pub mod processes;
 pub mod types;

@@ -551,7 +551,7 @@ impl Node {
         self.neighbors.hash(&mut hasher);
         hasher.write_u64(self.manager.fingerprint());
 
-        self.optional.inspect(&self.config, |parts| {
+        self.optional.inspect(self.me.instance.node, &self.config, |parts| {
             let OptionalComponents {
                 relay,
                 partitions,

@@ -263,7 +263,7 @@ impl Parts<'_> {
                         parts.processes.notify_services(cx, news);
                     }
                 } else {
-                    parts.processes.on_idle_end(cx, peer.instance.node);
+                    parts.processes.on_idle_end(cx, transport, peer.instance.node);
                     parts.change_calls(cx, transport.connections, &down);
                     parts.deliveries.on_change(cx, transport, &down);
                 }
@@ -490,7 +490,7 @@ impl Parts<'_> {
                     losses.add_watcher(sender.watcher(&send));
                 }
                 Entry::Signal(lane, signal) => {
-                    _ = self.optional.processes(cx).signal(cx, node, lane, signal)
+                    self.optional.processes(cx).signal(cx, node, lane, signal);
                 }
                 Entry::Call(number, _) => self.calls(cx, |calls| calls.resume(number)),
                 Entry::Place(ticket, _) => cx.reply(ticket, Ok(Answer::Done)),
@@ -502,7 +502,7 @@ impl Parts<'_> {
         parts.processes.set_has_queue(node, parts.waiting.queues.contains_key(&node));
         // The session may have opened without a lane, so that the signals have taken a detour.
         if lost_casts + dropped > 0 || has_unreported {
-            parts.processes.fail_monitors(cx, node, &losses);
+            parts.processes.fail_monitors(cx, &mut self.transport, node, &losses);
             parts.processes.fail_links(cx, &mut self.transport, links, &losses);
         }
         if lost_casts > 0 {

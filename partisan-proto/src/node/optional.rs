@@ -18,7 +18,7 @@ use crate::messaging::relay::Relay;
 use crate::messaging::relay::known::SKIPPED;
 use crate::processes::Processes;
 use crate::processes::host::PROCESS_GRACE;
-use crate::types::{Duration, Incarnation, Instant, ProcessName, Seed, Serial};
+use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessName, Seed, Serial};
 
 /// Creates the optional components on first use. Many nodes in a large overlay never need them, and
 /// store only a pointer.
@@ -78,7 +78,8 @@ impl Optional {
         let birth = self.birth;
         let seed = &mut self.seed;
         self.parts.get_or_insert_with(|| {
-            let mut parts = Box::new(OptionalComponents::new(birth, cx.config));
+            let mut parts =
+                Box::new(OptionalComponents::new(cx.me.instance.node, birth, cx.config));
             if let Some(seed) = seed.take() {
                 parts.reseed(&seed);
             }
@@ -117,10 +118,15 @@ impl Optional {
 
     /// Calls `inspect` with the components, or with temporary fresh ones if there are none, so that
     /// lazy creation does not affect a node's fingerprint.
-    pub(super) fn inspect(&self, config: &Config, inspect: impl FnOnce(&OptionalComponents)) {
+    pub(super) fn inspect(
+        &self,
+        node: NodeId,
+        config: &Config,
+        inspect: impl FnOnce(&OptionalComponents),
+    ) {
         match &self.parts {
             Some(parts) => inspect(parts),
-            None => inspect(&OptionalComponents::new(self.birth, config)),
+            None => inspect(&OptionalComponents::new(node, self.birth, config)),
         }
     }
 }
@@ -138,11 +144,11 @@ impl Node {
 }
 
 impl OptionalComponents {
-    fn new(birth: Incarnation, config: &Config) -> Self {
+    fn new(node: NodeId, birth: Incarnation, config: &Config) -> Self {
         Self {
             relay: Relay::default(),
             partitions: Partitions::default(),
-            processes: Processes::new(birth),
+            processes: Processes::new(node, birth),
             calls: NodeCalls::new(birth, config),
             deliveries: Deliveries::new(config),
             departure: Departure::default(),

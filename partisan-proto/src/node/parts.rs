@@ -210,7 +210,13 @@ impl Parts<'_> {
 
             Frame::Signal(message) => match *message {
                 ProcessMessage::Down { monitor, reason } => {
-                    optional.processes(cx).receive_on_lane(cx, peer, monitor, reason);
+                    optional.processes(cx).receive_on_lane(
+                        cx,
+                        &mut self.transport,
+                        peer,
+                        monitor,
+                        reason,
+                    );
                 }
                 ProcessMessage::Abandon { birth, request } => {
                     self.calls(cx, |calls| calls.on_abandon(peer.node, birth, request));
@@ -365,7 +371,8 @@ impl Parts<'_> {
             }
 
             Command::Spawn { process, options } => {
-                let result = self.optional.processes(cx).spawn(cx, process, options);
+                let result =
+                    self.optional.processes(cx).spawn(cx, &mut self.transport, process, options);
                 cx.reply(ticket, result.map(|()| Answer::Done));
             }
             Command::Register { name, process } => {

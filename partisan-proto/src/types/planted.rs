@@ -51,6 +51,8 @@ pub enum Bug {
     TrustsClosedLane,
     /// A channel is reported down when one of its lanes closes, although another one is open.
     ChannelDownWithOpenLane,
+    /// A node accepts a link that has crossed its own unlink, so only one end is linked.
+    AcceptsCrossedLink,
 }
 
 #[cfg(not(feature = "unstable-planted-bugs"))]

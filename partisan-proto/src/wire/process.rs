@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::DecodeError;
 use crate::types::read_flat;
 use crate::types::{
-    ChannelName, ExitReason, Incarnation, MonitorId, ProcessName, RequestId, Serial,
+    ChannelName, ExitReason, Incarnation, MonitorId, NodeId, ProcessId, ProcessName, RequestId,
+    Serial, Target,
 };
 
 /// The [`Hello::features`](super::Hello::features) bit of nodes that keep a process's signals in
@@ -153,6 +154,16 @@ pub struct ProcessAt {
     pub serial: Serial,
 }
 
+impl ProcessAt {
+    pub(crate) const fn of(ProcessId { birth, serial, .. }: ProcessId) -> Self {
+        Self { birth, serial }
+    }
+
+    pub(crate) const fn on(self, node: NodeId) -> ProcessId {
+        ProcessId { node, birth: self.birth, serial: self.serial }
+    }
+}
+
 /// A process of the receiver, by its identifier or its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -161,4 +172,14 @@ pub enum TargetAt {
     Process(ProcessAt),
     /// The process that is registered under this name when the message arrives.
     Name(ProcessName),
+}
+
+impl TargetAt {
+    /// The address of a target on its own node.
+    pub(crate) fn of(target: &Target) -> Self {
+        match target {
+            Target::Process(process) => Self::Process(ProcessAt::of(*process)),
+            Target::Name(_, name) => Self::Name(name.clone()),
+        }
+    }
 }

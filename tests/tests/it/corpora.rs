@@ -17,11 +17,15 @@ fn every_committed_fuzzer_input_passes() {
 }
 
 #[test]
-fn the_corpus_of_channels_finds_its_planted_bug() {
-    let _planted = Bug::ChannelDownWithOpenLane.plant_until_dropped();
-    let fails =
-        |data: &Vec<u8>| std::panic::catch_unwind(|| partisan_fuzz::channels(data)).is_err();
-    assert!(corpus::read("channels").unwrap().values().any(fails));
+fn the_targets_of_single_machines_find_their_planted_bugs() {
+    let bugs = [("channels", Bug::ChannelDownWithOpenLane), ("monitors", Bug::AcceptsCrossedLink)];
+    for (name, bug) in bugs {
+        let (_, target) = partisan_fuzz::TARGETS.iter().find(|(it, _)| *it == name).unwrap();
+        let inputs = corpus::read(name).unwrap();
+        let fails =
+            |data: &Vec<u8>| std::panic::catch_unwind(|| bug.plant(|| target(data))).is_err();
+        assert!(inputs.values().any(fails), "no input of fuzz/corpus/{name}.txt finds {bug:?}");
+    }
 }
 
 #[test]

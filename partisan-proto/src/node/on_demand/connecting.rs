@@ -161,7 +161,7 @@ impl Parts<'_> {
 
         let mut losses = Losses::default();
         losses.add_destination(destination);
-        parts.processes.fail_monitors(cx, to, &losses);
+        parts.processes.fail_monitors(cx, &mut self.transport, to, &losses);
         parts.processes.fail_links(cx, &mut self.transport, parts.waiting.links(to), &losses);
     }
 

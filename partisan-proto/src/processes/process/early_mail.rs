@@ -99,7 +99,8 @@ impl Processes {
     /// Holds an item if it must wait for its name. Returns it otherwise.
     pub(crate) fn hold(&mut self, cx: &Context<'_>, item: Early) -> Option<Early> {
         let name = self.is_starting(cx).then(|| item.addressee()).flatten();
-        let is_process = |it: &Addressee| !it.is_function && self.names.contains_key(&*it.name);
+        let is_process =
+            |it: &Addressee| !it.is_function && self.registry.names.contains_key(&*it.name);
         match name.filter(|name| !is_process(name)) {
             Some(name) => self.early_mail.hold(name, item),
             None => Some(item),

@@ -2,11 +2,12 @@
 
 use alloc::vec::Vec;
 
-use super::{Processes, Watched};
+use super::Processes;
 use crate::interface::{Context, Transport};
+use crate::monitors::Input;
 use crate::types::ordered::OrderedSet;
-use crate::types::{ChannelId, ExitReason, MonitorId, NodeId, ProcessId, Serial, Target};
-use crate::wire::{Destination, ReceiverId};
+use crate::types::{ChannelId, MonitorId, NodeId, ProcessId, Serial, Target};
+use crate::wire::{Destination, ProcessMessage, ReceiverId, TargetAt};
 
 /// Whom the dropped messages for one node concern.
 #[derive(Debug, Default)]
@@ -35,8 +36,9 @@ impl Processes {
     /// Whether a process has a monitor or a link that can report the loss of its message to a
     /// connecting node. A link waits only for the default channel, so it covers no other.
     pub(crate) fn is_watching(&self, process: Serial, node: NodeId, channel: ChannelId) -> bool {
-        self.watches.has_node_of(process, node)
-            || (channel == ChannelId::DEFAULT && self.links.of(process).any(|it| it.node == node))
+        self.monitors.watches().has_node_of(process, node)
+            || (channel == ChannelId::DEFAULT
+                && self.monitors.linked_to(process).any(|it| it.node == node))
     }
 
     /// Reports a loss that its sender knows of, so it concerns neither other processes nor other links.
@@ -51,29 +53,29 @@ impl Processes {
         let is_target = |other: &ProcessId| {
             other.node == node && Destination::of(&(*other).into()) == *destination
         };
-        let links =
-            self.links.of(process).filter(is_target).map(|other| (process, other)).collect();
+        let links = self.monitors.linked_to(process).filter(is_target);
+        let links = links.map(|other| (process, other)).collect();
         let mut losses = Losses::default();
         losses.add_watcher(Some(process));
-        self.fail_monitors(cx, node, &losses);
+        self.fail_monitors(cx, transport, node, &losses);
         self.fail_links(cx, transport, links, &losses);
     }
 
     /// Fires the application's monitors at `node` that the losses concern.
-    pub(crate) fn fail_monitors(&mut self, cx: &mut Context<'_>, node: NodeId, losses: &Losses) {
-        let concerned = self.watches.at(node).filter(|(monitor, watched)| {
-            let target = match watched {
-                Watched::Process { target, .. } => Some(target),
-                Watched::Node(_) => None,
-            };
-            losses.concern(monitor.owner, target) && !self.is_of_library(monitor.owner)
+    pub(crate) fn fail_monitors(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        node: NodeId,
+        losses: &Losses,
+    ) {
+        let concerned = self.monitors.watches().at(node).filter(|(monitor, watched)| {
+            losses.concern(monitor.owner, watched.target()) && !self.is_of_library(monitor.owner)
         });
         let concerned: Vec<MonitorId> = concerned.map(|(monitor, _)| monitor).collect();
 
         for monitor in concerned {
-            let Some(watched) = self.watches.take(monitor) else { continue };
-            self.stop_watching(cx, monitor, &watched);
-            self.fire_disconnected(cx, monitor, watched, None);
+            self.feed(cx, transport, Input::MonitorFailed { monitor });
         }
     }
 
@@ -86,18 +88,26 @@ impl Processes {
         waiting: Vec<(Serial, ProcessId)>,
         losses: &Losses,
     ) {
-        for (local, other) in waiting {
-            if losses.concern(local, Some(&other.into())) && self.links.contains(local, other) {
-                self.unlink(cx, local, other);
-                let linked = true;
-                self.exit_signal(cx, transport, local, other, ExitReason::NoConnection, linked);
+        for (process, other) in waiting {
+            if losses.concern(process, Some(&other.into())) {
+                self.feed(cx, transport, Input::LinkFailed { process, other });
             }
         }
     }
 }
 
-/// Whether a new monitor or link must fire at once, instead of waiting for its target's node.
-pub(super) fn follows_loss(cx: &Context<'_>, target: &Target) -> bool {
-    let node = target.node();
-    cx.routes.is_connecting(node) && cx.routes.has_loss(node, &Destination::of(target))
+/// Whether a message sets a monitor or a link that must fire at once, instead of waiting for `node`.
+pub(super) fn follows_loss(cx: &Context<'_>, node: NodeId, message: &ProcessMessage) -> bool {
+    if !cx.routes.is_connecting(node) {
+        return false;
+    }
+    let target = match message {
+        ProcessMessage::Monitor { target: TargetAt::Name(name), .. } => {
+            Target::Name(node, name.clone())
+        }
+        ProcessMessage::Monitor { target: TargetAt::Process(to), .. }
+        | ProcessMessage::Link { to, .. } => to.on(node).into(),
+        _ => return false,
+    };
+    cx.routes.has_loss(node, &Destination::of(&target))
 }

@@ -5,15 +5,15 @@ mod early_mail;
 pub(super) mod host_status;
 mod leasing;
 mod limits;
-mod linking;
-mod links;
 mod listeners;
 mod losses;
 mod membership;
 mod monitoring;
 mod naming;
+mod notices;
 mod order;
 mod parents;
+mod registry;
 mod serving;
 mod sessions;
 mod subscriptions;
@@ -21,8 +21,6 @@ mod subscriptions;
 pub(crate) mod tests;
 pub(super) mod time_of_day;
 mod timers;
-mod watchers;
-mod watches;
 
 pub use actor::{Actor, ActorContext, Effect, Input, MAX_PANICS};
 
@@ -33,40 +31,35 @@ pub(crate) use self::early_mail::{Addressee, Cancelable, Early, EarlyRequest};
 use self::leasing::Leasing;
 pub(crate) use self::leasing::{Condition, Mail, Order, VoterRoute};
 use self::limits::{Limit, LimitReports};
-use self::links::Links;
 use self::listeners::Listeners;
 pub(crate) use self::losses::Losses;
 use self::membership::Membership;
+use self::notices::Notices;
 use self::order::SignalOrder;
 use self::parents::Parents;
+use self::registry::{Process, Registry};
 use self::subscriptions::Subscriptions;
 pub(crate) use self::timers::DelayedMessage;
 use self::timers::ProcessTimers;
-use self::watchers::{DownNotice, Watcher, Watchers};
-use self::watches::{Watched, Watches};
 use crate::interface::declaration::{Declaration, is_internal_timer};
 use crate::interface::{
     Action, AliasUntil, Change, Context, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions,
     Transport,
 };
+use crate::monitors::{self, Monitors};
 use crate::types::log::{Variant, debug};
-use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    ChannelId, CommandError, Duration, ExitReason, HandlerId, Incarnation, Instance, Instant,
-    MonitorId, NodeId, ProcessId, ProcessName, Serial, Target, TimerId,
+    CommandError, Duration, ExitReason, HandlerId, Incarnation, Instance, Instant, MonitorId,
+    NodeId, ProcessId, ProcessName, Serial, Target, TimerId,
 };
 use crate::wire::{ControlMessage, ProcessAt, ProcessMessage, ServerAt, StableHasher, TargetAt};
 
 /// The processes of a node, with their names, monitors, links, subscriptions and timers.
 #[derive(Debug)]
 pub(crate) struct Processes {
-    /// The incarnation of this node when it started. Process identifiers keep it.
-    incarnation: Incarnation,
-    table: OrderedMap<Serial, Process>,
-    names: OrderedMap<ProcessName, Serial>,
-    watches: Watches,
-    watchers: Watchers,
-    links: Links,
+    registry: Registry,
+    monitors: Monitors,
+    notices: Notices,
     subscriptions: Subscriptions,
     listeners: Listeners,
     membership: Membership,
@@ -78,29 +71,12 @@ pub(crate) struct Processes {
     pub(crate) early_mail: EarlyMail,
 }
 
-#[derive(Debug, Default, Hash)]
-struct Process {
-    /// Registered names and aliases.
-    names: OrderedSet<ProcessName>,
-    /// The numbers of the aliases that end with the monitor of the same number.
-    aliases: OrderedSet<u64>,
-    trap_exit: bool,
-    /// The process that has spawned this one with a link.
-    parent: Option<Serial>,
-    /// Whether this is a *helper*: a process that a library server has spawned with a monitor, such
-    /// as a forwarder or a shard.
-    is_helper: bool,
-}
-
 impl Processes {
-    pub(crate) fn new(incarnation: Incarnation) -> Self {
+    pub(crate) fn new(node: NodeId, birth: Incarnation) -> Self {
         Self {
-            incarnation,
-            table: OrderedMap::new(),
-            names: OrderedMap::new(),
-            watches: Watches::default(),
-            watchers: Watchers::default(),
-            links: Links::default(),
+            registry: Registry::new(birth),
+            monitors: Monitors::new(node, birth),
+            notices: Notices::default(),
             subscriptions: Subscriptions::default(),
             listeners: Listeners::default(),
             membership: Membership::default(),
@@ -115,28 +91,13 @@ impl Processes {
 
     /// Returns the identifier of a local process.
     fn id(&self, cx: &Context<'_>, serial: Serial) -> ProcessId {
-        ProcessId { node: cx.me.instance.node, birth: self.incarnation, serial }
-    }
-
-    const fn at(&self, serial: Serial) -> ProcessAt {
-        ProcessAt { birth: self.incarnation, serial }
-    }
-
-    /// Resolves a local target to a running process.
-    fn resolve(&self, target: &TargetAt) -> Option<Serial> {
-        let serial = match target {
-            TargetAt::Process(ProcessAt { birth, serial }) => {
-                Some(*serial).filter(|_| *birth == self.incarnation)
-            }
-            TargetAt::Name(name) => self.names.get(name).copied(),
-        };
-        serial.filter(|serial| self.table.contains_key(serial))
+        ProcessId { node: cx.me.instance.node, birth: self.registry.birth, serial }
     }
 
     /// Resolves the address of a request to a running process. `None` for a function.
     pub(crate) fn find(&self, server: &ServerAt) -> Option<Serial> {
         match server {
-            ServerAt::Process(at) => self.resolve(&TargetAt::Process(*at)),
+            ServerAt::Process(at) => self.registry.resolve(&TargetAt::Process(*at)),
             ServerAt::Name(name) => self.named(name),
             ServerAt::Function(_) => None,
         }
@@ -144,17 +105,23 @@ impl Processes {
 
     /// Whether a process is running.
     pub(crate) fn is_alive(&self, serial: Serial) -> bool {
-        self.table.contains_key(&serial)
+        self.registry.running.contains_key(&serial)
     }
 
     /// Returns the running process that is registered under a name.
     pub(crate) fn named(&self, name: &ProcessName) -> Option<Serial> {
-        self.names.get(name).copied()
+        self.registry.names.get(name).copied()
+    }
+
+    /// Whether a process is a library server or one of its helpers.
+    pub(crate) fn is_of_library(&self, serial: Serial) -> bool {
+        self.registry.is_of_library(serial)
     }
 
     /// The declarations of the services that have this process as their server.
     fn declarations(&self, serial: Serial) -> impl Iterator<Item = &'static Declaration> {
-        let names = self.table.get(&serial).into_iter().flat_map(|process| process.names.iter());
+        let names =
+            self.registry.running.get(&serial).into_iter().flat_map(|process| process.names.iter());
         names.filter_map(|name| Declaration::of_server(name.as_str()))
     }
 
@@ -162,15 +129,16 @@ impl Processes {
     pub(crate) fn spawn(
         &mut self,
         cx: &mut Context<'_>,
+        transport: &mut impl Transport,
         serial: Serial,
         options: SpawnOptions,
     ) -> Result<(), CommandError> {
         let SpawnOptions { link, monitor, name, trap_exit } = options;
         let limit = cx.config.processes.max_processes;
-        if self.table.contains_key(&serial) {
+        if self.registry.running.contains_key(&serial) {
             return Err(CommandError::ProcessExists(serial));
         }
-        if self.table.len() >= limit {
+        if self.registry.running.len() >= limit {
             return Err(CommandError::TooManyProcesses { limit });
         }
         if let Some(parent) = link.filter(|parent| self.has_failed(*parent)) {
@@ -178,28 +146,31 @@ impl Processes {
         }
         // A link between two local processes has both its ends here.
         let limit = cx.config.processes.max_links;
-        if link.is_some() && self.links.count(cx.me.instance.node) + 2 > limit {
+        if link.is_some() && self.monitors.links().count(cx.me.instance.node) + 2 > limit {
             self.limits.on_reached(cx, Limit::Links);
             return Err(CommandError::TooManyLinks { limit });
         }
 
-        let is_helper = monitor.is_some_and(|monitor| self.is_library_server(monitor.owner));
-        self.table
+        let is_helper =
+            monitor.is_some_and(|monitor| self.registry.is_library_server(monitor.owner));
+        self.registry
+            .running
             .insert(serial, Process { trap_exit, is_helper, parent: link, ..Process::default() });
         if let Some(name) = name
             && let Err(error) = self.register(cx, serial, name)
         {
-            self.table.remove(&serial);
+            self.registry.running.remove(&serial);
             return Err(error);
         }
 
         let process = self.id(cx, serial);
         if let Some(monitor) = monitor {
-            let tag = 0;
-            self.monitor(cx, monitor, process.into(), Lane::default(), tag);
+            let target = process.into();
+            let input = monitors::Input::Monitor { monitor, target, lane: Lane::default(), tag: 0 };
+            self.feed(cx, transport, input);
         }
         if let Some(parent) = link {
-            self.link(cx, parent, process);
+            self.feed(cx, transport, monitors::Input::Link { process: parent, other: process });
         }
         Ok(())
     }
@@ -212,7 +183,7 @@ impl Processes {
         serial: Serial,
         act: ProcessAct,
     ) {
-        if !self.table.contains_key(&serial) {
+        if !self.registry.running.contains_key(&serial) {
             return log_unknown_process(cx, serial, &act);
         }
 
@@ -220,7 +191,7 @@ impl Processes {
             ProcessAct::Ended(reason) => {
                 // A kill comes this way from a deadline of the driver, and not from a process.
                 if reason == ExitReason::Killed {
-                    self.spare_parent(cx, serial);
+                    self.spare_parent(cx, transport, serial);
                 }
                 self.end(cx, transport, serial, reason);
             }
@@ -230,7 +201,11 @@ impl Processes {
                     Some(until) if !self.alias(cx, monitor, until) => {
                         self.kill_at_limit(cx, transport, serial, Limit::Names);
                     }
-                    _ => self.monitor(cx, monitor, target, lane, tag),
+                    _ => self.feed(
+                        cx,
+                        transport,
+                        monitors::Input::Monitor { monitor, target, lane, tag },
+                    ),
                 }
             }
             ProcessAct::Alias { number } => {
@@ -240,11 +215,14 @@ impl Processes {
                 }
             }
             ProcessAct::Unalias { number } => self.unalias(cx, MonitorId { owner: serial, number }),
-            ProcessAct::MonitorNode { number, node } => self.monitor_node(cx, serial, number, node),
+            ProcessAct::MonitorNode { number, node } => {
+                self.monitor_node(cx, transport, MonitorId { owner: serial, number }, node);
+            }
             ProcessAct::Demonitor { number } => {
-                let id = MonitorId { owner: serial, number };
-                self.demonitor(cx, id);
-                self.membership.forget(id);
+                let monitor = MonitorId { owner: serial, number };
+                self.feed(cx, transport, monitors::Input::Demonitor { monitor });
+                self.on_monitor_ended(cx, monitor);
+                self.membership.forget(monitor);
             }
             ProcessAct::AwaitMembers { number, known } => {
                 self.await_members(cx, transport, MonitorId { owner: serial, number }, known);
@@ -256,12 +234,11 @@ impl Processes {
             ProcessAct::Unsubscribe(handler) => self.listeners.remove(handler, serial),
 
             ProcessAct::Link(other) => {
-                if let Some((process, reason)) = self.link(cx, serial, other) {
-                    let linked = true;
-                    self.exit_signal(cx, transport, serial, process, reason, linked);
-                }
+                self.feed(cx, transport, monitors::Input::Link { process: serial, other });
             }
-            ProcessAct::Unlink(other) => self.unlink(cx, serial, other),
+            ProcessAct::Unlink(other) => {
+                self.feed(cx, transport, monitors::Input::Unlink { process: serial, other });
+            }
             ProcessAct::Exit { target, reason } => {
                 self.exit(cx, transport, serial, &target, reason)
             }
@@ -288,7 +265,7 @@ impl Processes {
     }
 
     fn trap_exit(&mut self, process: Serial, on: bool) {
-        if let Some(process) = self.table.get_mut(&process) {
+        if let Some(process) = self.registry.running.get_mut(&process) {
             process.trap_exit = on;
         }
     }
@@ -353,12 +330,12 @@ impl Processes {
         let mut ending = alloc::collections::VecDeque::from([(serial, reason)]);
         while let Some((serial, reason)) = ending.pop_front() {
             if reason == ExitReason::Shutdown {
-                self.spare_parent(cx, serial);
+                self.spare_parent(cx, transport, serial);
             }
-            let Some(process) = self.table.remove(&serial) else { continue };
+            let Some(process) = self.registry.running.remove(&serial) else { continue };
             self.parents.on_exit(serial, &reason);
             for name in process.names {
-                self.names.remove(&name);
+                self.registry.names.remove(&name);
             }
             self.subscriptions.forget(serial);
             self.listeners.forget(serial);
@@ -366,24 +343,9 @@ impl Processes {
             self.timers.forget(cx, serial);
             self.leasing.forget(cx, serial);
 
-            for (monitor, watched) in self.watches.take_owned(serial) {
-                self.stop_watching(cx, monitor, &watched);
-            }
-            let from = self.id(cx, serial);
-            for (watcher, lane) in self.watchers.take_target(serial) {
-                self.send_down(cx, transport, watcher, lane, reason.clone());
-            }
-
-            let linked = true;
-            for other in self.links.take_all(serial) {
-                if other.node != cx.me.instance.node {
-                    let to = ProcessAt { birth: other.birth, serial: other.serial };
-                    self.send_exit(cx, other.node, serial, TargetAt::Process(to), &reason, linked);
-                } else if self.links.remove(other.serial, from)
-                    && let Some(reason) = self.take_exit(cx, other.serial, from, &reason, linked)
-                {
-                    ending.push_back((other.serial, reason));
-                }
+            let exited = monitors::Input::Exited { process: serial, reason: reason.clone() };
+            for output in self.outputs_of(cx, exited) {
+                ending.extend(self.perform(cx, transport, output));
             }
 
             cx.change(Change::ProcessEnded { process: serial, reason });
@@ -404,7 +366,7 @@ impl Processes {
         if serial == Serial::NODE {
             return None;
         }
-        let process = self.table.get(&serial)?;
+        let process = self.registry.running.get(&serial)?;
 
         // As in Erlang, only an explicit `Kill` cannot be trapped; one from a link can.
         let is_kill = !linked && *reason == ExitReason::Kill;
@@ -424,35 +386,6 @@ impl Processes {
         Some(reason)
     }
 
-    /// Delivers an exit signal to the local process `serial`, and handles its exit if that ends it.
-    fn exit_signal(
-        &mut self,
-        cx: &mut Context<'_>,
-        transport: &mut impl Transport,
-        serial: Serial,
-        from: ProcessId,
-        reason: ExitReason,
-        linked: bool,
-    ) {
-        if let Some(reason) = self.take_exit(cx, serial, from, &reason, linked) {
-            self.end(cx, transport, serial, reason);
-        }
-    }
-
-    fn send_exit(
-        &mut self,
-        cx: &mut Context<'_>,
-        node: NodeId,
-        from: Serial,
-        to: TargetAt,
-        reason: &ExitReason,
-        linked: bool,
-    ) {
-        let from = self.at(from);
-        let reason = reason.clone();
-        self.signal(cx, node, Lane::default(), ProcessMessage::Exit { from, to, reason, linked });
-    }
-
     /// Sends an exit signal for a process (`exit/2`). A target that does not exist is no error.
     fn exit(
         &mut self,
@@ -462,14 +395,29 @@ impl Processes {
         target: &Target,
         reason: ExitReason,
     ) {
-        let (node, to) = split(target);
-        let linked = false;
-        if node != cx.me.instance.node {
-            return self.send_exit(cx, node, from, to, &reason, linked);
+        let from = self.id(cx, from);
+        let to = TargetAt::of(target);
+        if target.node() != from.node {
+            let from = ProcessAt::of(from);
+            let exit = ProcessMessage::Exit { from, to, reason, linked: false };
+            self.signal(cx, target.node(), Lane::default(), exit);
+        } else if let Some(to) = self.registry.resolve(&to) {
+            self.on_exit_signal(cx, transport, from, to, &reason);
         }
-        if let Some(serial) = self.resolve(&to) {
-            let from = self.id(cx, from);
-            self.exit_signal(cx, transport, serial, from, reason, linked);
+    }
+
+    /// Delivers an exit signal that no link has caused, and handles the exit if it ends its target.
+    fn on_exit_signal(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        from: ProcessId,
+        to: Serial,
+        reason: &ExitReason,
+    ) {
+        let linked = false;
+        if let Some(reason) = self.take_exit(cx, to, from, reason, linked) {
+            self.end(cx, transport, to, reason);
         }
     }
 
@@ -510,46 +458,24 @@ impl Processes {
         message: ProcessMessage,
     ) {
         let peer = from.node;
-        let remote_id =
-            |at: ProcessAt| ProcessId { node: peer, birth: at.birth, serial: at.serial };
-
         match message {
-            ProcessMessage::Monitor { monitor, target, channel, key } => {
-                // A channel that this node does not know becomes the default channel, as for
-                // messages.
-                let channel = channel.and_then(|name| cx.config.channels.id(name.as_str()));
-                let lane = Lane { channel: channel.unwrap_or(ChannelId::DEFAULT), key };
-                if let Some(reason) = self.watch(cx, (peer, monitor), &target, lane) {
-                    self.refuse_monitor(cx, transport, (peer, monitor), &target, lane, reason);
-                }
-            }
+            ProcessMessage::Monitor { .. } => self.on_monitor(cx, transport, peer, message),
             ProcessMessage::Demonitor { monitor } | ProcessMessage::DownSeen { monitor } => {
-                self.watchers.remove((peer, monitor));
+                self.notices.remove((peer, monitor));
+                let message = ProcessMessage::Demonitor { monitor };
+                self.feed(cx, transport, monitors::Input::Message { from: peer, message });
             }
-            ProcessMessage::Down { monitor, reason } => self.on_down(cx, peer, monitor, reason),
-
-            ProcessMessage::Link { from, to } => self.on_link(cx, remote_id(from), to),
-            ProcessMessage::Unlink { from, to } => {
-                if to.birth == self.incarnation {
-                    self.links.remove(to.serial, remote_id(from));
+            ProcessMessage::Exit { from, to, reason, linked: false } => {
+                if let Some(to) = self.registry.resolve(&to) {
+                    self.on_exit_signal(cx, transport, from.on(peer), to, &reason);
                 }
-                // The acknowledgment uses the lane of links, so that it cannot overtake earlier
-                // exit signals.
-                let answer = ProcessMessage::Unlinked { from: to, to: from };
-                self.signal(cx, peer, Lane::default(), answer);
             }
-            ProcessMessage::Unlinked { from, to } => {
-                self.links.unlinked(to.serial, remote_id(from))
-            }
-            ProcessMessage::Exit { from, to, reason, linked } => {
-                let Some(serial) = self.resolve(&to) else { return };
-                // Race: the local process unlinked while this exit signal was in flight.
-                let is_stale = linked
-                    && (self.links.is_unlinking(serial, remote_id(from))
-                        || !self.links.remove(serial, remote_id(from)));
-                if !is_stale {
-                    self.exit_signal(cx, transport, serial, remote_id(from), reason, linked);
-                }
+            ProcessMessage::Down { .. }
+            | ProcessMessage::Link { .. }
+            | ProcessMessage::Unlink { .. }
+            | ProcessMessage::Unlinked { .. }
+            | ProcessMessage::Exit { .. } => {
+                self.feed(cx, transport, monitors::Input::Message { from: peer, message });
             }
 
             // `Calls` handles this.
@@ -562,12 +488,13 @@ impl Processes {
     pub(crate) fn receive_on_lane(
         &mut self,
         cx: &mut Context<'_>,
+        transport: &mut impl Transport,
         from: Instance,
         monitor: MonitorId,
         reason: ExitReason,
     ) {
         send(cx, from.node, ProcessMessage::DownSeen { monitor });
-        self.on_down(cx, from.node, monitor, reason);
+        self.handle(cx, transport, from, ProcessMessage::Down { monitor, reason });
     }
 
     /// Fires a timer. If its target is its owner, delivers a timer signal. Otherwise returns the
@@ -600,46 +527,45 @@ impl Processes {
 
     /// Returns the processes that receive the broadcasts of a handler.
     pub(crate) fn listeners(&self, handler: HandlerId) -> impl Iterator<Item = ProcessAt> {
-        self.listeners.of(handler).map(|process| self.at(process))
+        self.listeners.of(handler).map(|serial| ProcessAt { birth: self.registry.birth, serial })
     }
 
     /// Returns a description of a process.
     pub(crate) fn info(&self, node: NodeId, serial: Serial) -> Option<ProcessInfo> {
-        let process = self.table.get(&serial)?;
-        let monitors = self.watches.of(serial).filter_map(|(monitor, watched)| match watched {
-            Watched::Process { target, .. } => Some((monitor.number, target.clone())),
-            Watched::Node(_) => None,
-        });
+        let process = self.registry.running.get(&serial)?;
+        let watches = self.monitors.watches().of(serial);
+        let monitors = watches
+            .filter_map(|(monitor, watched)| Some((monitor.number, watched.target()?.clone())));
         Some(ProcessInfo {
-            process: ProcessId { node, birth: self.incarnation, serial },
+            process: ProcessId { node, birth: self.registry.birth, serial },
             names: process.names.iter().filter(|name| !name.is_reserved()).cloned().collect(),
             trap_exit: process.trap_exit,
-            links: self.links.of(serial).collect(),
+            links: self.monitors.linked_to(serial).collect(),
             monitors: monitors.collect(),
-            watched_by: self.watchers.on(serial),
+            watched_by: self.monitors.watchers().on(serial),
             timers: self.timers.of(serial).collect(),
         })
     }
 
     /// Returns the numbers of all processes, ascending.
     pub(crate) fn list(&self) -> impl Iterator<Item = Serial> {
-        self.table.keys().copied()
+        self.registry.running.keys().copied()
     }
 
     /// Returns the registered names, without aliases, and their processes.
     pub(crate) fn names(&self) -> impl Iterator<Item = (&ProcessName, Serial)> {
-        let registered = self.names.iter().filter(|(name, _)| !name.is_reserved());
+        let registered = self.registry.names.iter().filter(|(name, _)| !name.is_reserved());
         registered.map(|(name, serial)| (name, *serial))
     }
 
     /// Counts the processes and their resources.
     pub(crate) fn counts(&self) -> ProcessCounts {
         ProcessCounts {
-            processes: self.table.len(),
-            names: self.names.len(),
-            monitors: self.watches.len(),
-            watchers: self.watchers.len(),
-            links: self.links.len(),
+            processes: self.registry.running.len(),
+            names: self.registry.names.len(),
+            monitors: self.monitors.watches().len(),
+            watchers: self.monitors.watchers().len() + self.notices.len(),
+            links: self.monitors.links().len(),
             subscriptions: self.subscriptions.len() + self.listeners.len() + self.membership.len(),
             timers: self.timers.len(),
             leases: self.leasing.len(),
@@ -647,11 +573,9 @@ impl Processes {
     }
 
     pub(crate) fn fingerprint(&self, hasher: &mut StableHasher) {
-        self.table.hash(hasher);
-        self.names.hash(hasher);
-        self.watches.hash(hasher);
-        self.watchers.hash(hasher);
-        self.links.hash(hasher);
+        self.registry.hash(hasher);
+        self.monitors.hash(hasher);
+        self.notices.hash(hasher);
         self.subscriptions.hash(hasher);
         self.listeners.hash(hasher);
         self.membership.hash(hasher);
@@ -688,18 +612,6 @@ pub struct ProcessCounts {
 /// Sends a signal on the membership channel. Returns whether there is a session with the node.
 fn send(cx: &mut Context<'_>, node: NodeId, message: ProcessMessage) -> bool {
     cx.send_in_session(node, ControlMessage::Process(message.into()))
-}
-
-/// Splits a target into its node and its address there.
-fn split(target: &Target) -> (NodeId, TargetAt) {
-    let at = match target {
-        Target::Process(process) => {
-            let ProcessId { birth, serial, .. } = *process;
-            TargetAt::Process(ProcessAt { birth, serial })
-        }
-        Target::Name(_, name) => TargetAt::Name(name.clone()),
-    };
-    (target.node(), at)
 }
 
 fn log_unknown_process(cx: &Context<'_>, serial: Serial, act: &ProcessAct) {

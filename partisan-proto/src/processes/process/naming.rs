@@ -15,18 +15,19 @@ impl Processes {
         if name.is_reserved() {
             return Err(CommandError::ReservedName(name));
         }
-        if let Some(holder) = self.names.get(&name) {
+        if let Some(holder) = self.registry.names.get(&name) {
             return Err(CommandError::NameTaken { name, holder: *holder });
         }
         let limit = cx.config.processes.max_names;
-        if self.names.len() >= limit {
+        if self.registry.names.len() >= limit {
             return Err(CommandError::TooManyNames { limit });
         }
 
-        let process = self.table.get_mut(&serial).ok_or(CommandError::NoSuchProcess(serial))?;
+        let process =
+            self.registry.running.get_mut(&serial).ok_or(CommandError::NoSuchProcess(serial))?;
         process.names.insert(name.clone());
         self.early_mail.on_process_named(&name);
-        self.names.insert(name, serial);
+        self.registry.names.insert(name, serial);
         Ok(())
     }
 
@@ -36,8 +37,8 @@ impl Processes {
         if name.is_reserved() {
             return Err(not_there());
         }
-        let serial = self.names.remove(name).ok_or_else(not_there)?;
-        if let Some(process) = self.table.get_mut(&serial) {
+        let serial = self.registry.names.remove(name).ok_or_else(not_there)?;
+        if let Some(process) = self.registry.running.get_mut(&serial) {
             process.names.remove(name);
         }
         Ok(())
@@ -47,16 +48,16 @@ impl Processes {
     pub(super) fn alias(&mut self, cx: &Context<'_>, alias: MonitorId, until: AliasUntil) -> bool {
         let MonitorId { owner, number } = alias;
         let name = Alias { process: self.id(cx, owner), number }.name();
-        let is_at_limit = self.names.len() >= cx.config.processes.max_names;
-        if is_at_limit && !self.names.contains_key(&name) {
+        let is_at_limit = self.registry.names.len() >= cx.config.processes.max_names;
+        if is_at_limit && !self.registry.names.contains_key(&name) {
             return false;
         }
-        if let Some(process) = self.table.get_mut(&owner) {
+        if let Some(process) = self.registry.running.get_mut(&owner) {
             if until == AliasUntil::MonitorEnds {
                 process.aliases.insert(number);
             }
             process.names.insert(name.clone());
-            self.names.insert(name, owner);
+            self.registry.names.insert(name, owner);
         }
         true
     }
@@ -65,17 +66,17 @@ impl Processes {
     pub(super) fn unalias(&mut self, cx: &Context<'_>, alias: MonitorId) {
         let MonitorId { owner, number } = alias;
         let name = Alias { process: self.id(cx, owner), number }.name();
-        if let Some(process) = self.table.get_mut(&owner)
+        if let Some(process) = self.registry.running.get_mut(&owner)
             && process.names.remove(&name)
         {
             process.aliases.remove(&number);
-            self.names.remove(&name);
+            self.registry.names.remove(&name);
         }
     }
 
     /// Removes the alias that was to last as long as this monitor.
     pub(super) fn on_monitor_ended(&mut self, cx: &Context<'_>, monitor: MonitorId) {
-        let owner = self.table.get(&monitor.owner);
+        let owner = self.registry.running.get(&monitor.owner);
         if owner.is_some_and(|owner| owner.aliases.contains(&monitor.number)) {
             self.unalias(cx, monitor);
         }

@@ -28,7 +28,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
 
-use super::{Processes, send};
+use super::{Processes, Registry, send};
 use crate::interface::{Context, Lane, Step, Transport};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ConnectionId, Instance, NodeId};
@@ -179,36 +179,64 @@ impl SignalOrder {
     pub(super) fn record_signal(&mut self, node: NodeId) -> bool {
         self.record_announced(node, None).unwrap_or(true)
     }
+
+    /// Whether a signal waits for a session, for a member to connect, or behind others for its lane.
+    pub(super) fn must_wait(
+        &self,
+        cx: &Context<'_>,
+        registry: &Registry,
+        node: NodeId,
+        lane: Lane,
+        message: &ProcessMessage,
+    ) -> bool {
+        if cx.routes.awaits_session(node) {
+            // Only these signals open a session. All others concern an existing monitor or link,
+            // which already has a session or is waiting for one.
+            let opens_session = matches!(
+                message,
+                ProcessMessage::Monitor { .. }
+                    | ProcessMessage::Link { .. }
+                    | ProcessMessage::Exit { .. }
+            );
+            return opens_session || cx.routes.is_paused(node);
+        }
+
+        // The library's signals never wait here, because its services choose another node or retry.
+        let is_of_library = || match message {
+            ProcessMessage::Monitor { monitor, .. } | ProcessMessage::Demonitor { monitor } => {
+                registry.is_of_library(monitor.owner)
+            }
+            ProcessMessage::Link { from, .. }
+            | ProcessMessage::Unlink { from, .. }
+            | ProcessMessage::Exit { from, .. } => registry.is_of_library(from.serial),
+            _ => false,
+        };
+        (cx.routes.is_connecting(node) || self.is_behind_queue(cx, node, lane.of_signals()))
+            && !is_of_library()
+    }
+
+    /// Whether a detour around this lane could overtake what is queued for it.
+    pub(super) fn is_behind_queue(&self, cx: &Context<'_>, node: NodeId, lane: Lane) -> bool {
+        self.queued_for.contains(&node) && cx.routes.awaits_lane(node, lane)
+    }
 }
 
 impl Processes {
-    /// Sends a signal to a peer, in order with the messages of this lane. Returns whether there is
-    /// a session with the peer, or the signal waits for one.
+    /// Sends a signal to a peer, in order with the messages of this lane. Drops it if there is no
+    /// session, and it may not wait for one.
     pub(crate) fn signal(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
         lane: Lane,
         message: ProcessMessage,
-    ) -> bool {
-        // Only these signals open a session. All others concern an existing monitor or link, which
-        // already has a session or is waiting for one.
-        let opens_session = matches!(
-            message,
-            ProcessMessage::Monitor { .. }
-                | ProcessMessage::Link { .. }
-                | ProcessMessage::Exit { .. }
-        );
-        let must_wait = match cx.routes.awaits_session(node) {
-            true => opens_session || cx.routes.is_paused(node),
-            false => self.waits_for_lane(cx, node, lane, &message),
-        };
-        if must_wait {
-            cx.on_demand(Step::Signal(node, lane, message));
-            return true;
+    ) {
+        if self.order.must_wait(cx, &self.registry, node, lane, &message) {
+            return cx.on_demand(Step::Signal(node, lane, message));
         }
         if !cx.routes.orders_signals(node) {
-            return send(cx, node, message);
+            send(cx, node, message);
+            return;
         }
 
         // Messages without an ordering key are unordered across lanes. Signals must stay ordered,
@@ -216,8 +244,10 @@ impl Processes {
         let Some(lane) = cx.routes.keyed_lane(node, lane.channel, lane.key.unwrap_or(0)) else {
             // The lane is not open, so the signal takes the detour over the membership channel.
             let settle = self.order.next();
-            return self.send_detour(cx, node, (None, message), settle)
-                && send(cx, node, ProcessMessage::Settle { number: settle });
+            if self.send_detour(cx, node, (None, message), settle) {
+                send(cx, node, ProcessMessage::Settle { number: settle });
+            }
+            return;
         };
 
         // Keep a copy until the peer acknowledges it, because the lane may close.
@@ -228,7 +258,6 @@ impl Processes {
             series.unacked.push_back(message.clone());
         }
         cx.send_on(lane, Frame::Signal(Box::new(message)));
-        true
     }
 
     /// Records whether calls, casts or signals for a peer are queued until a lane opens.
@@ -237,33 +266,6 @@ impl Processes {
             true => self.order.queued_for.insert(node),
             false => self.order.queued_for.remove(&node),
         };
-    }
-
-    /// Whether a detour around this lane could overtake what is queued for it.
-    pub(super) fn is_behind_queue(&self, cx: &Context<'_>, node: NodeId, lane: Lane) -> bool {
-        self.order.queued_for.contains(&node) && cx.routes.awaits_lane(node, lane)
-    }
-
-    /// Whether a signal waits for a member to connect, or behind others for its lane. Those of the
-    /// library never do, because its services choose another node or retry.
-    fn waits_for_lane(
-        &self,
-        cx: &Context<'_>,
-        node: NodeId,
-        lane: Lane,
-        message: &ProcessMessage,
-    ) -> bool {
-        let is_of_library = || match message {
-            ProcessMessage::Monitor { monitor, .. } | ProcessMessage::Demonitor { monitor } => {
-                self.is_of_library(monitor.owner)
-            }
-            ProcessMessage::Link { from, .. }
-            | ProcessMessage::Unlink { from, .. }
-            | ProcessMessage::Exit { from, .. } => self.is_of_library(from.serial),
-            _ => false,
-        };
-        (cx.routes.is_connecting(node) || self.is_behind_queue(cx, node, lane.of_signals()))
-            && !is_of_library()
     }
 
     /// Sends a signal on the membership channel, because its lane is closed. For a retransmission,

@@ -10,7 +10,8 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::Processes;
-use crate::interface::{Change, Context};
+use crate::interface::{Change, Context, Transport};
+use crate::monitors::Input;
 use crate::types::ordered::OrderedSet;
 use crate::types::{ExitReason, Serial};
 
@@ -60,22 +61,28 @@ impl Parents {
 
 impl Processes {
     pub(super) fn has_failed(&self, parent: Serial) -> bool {
-        !self.table.contains_key(&parent) && self.parents.failed.contains(&parent)
+        !self.registry.running.contains_key(&parent) && self.parents.failed.contains(&parent)
     }
 
     /// During a shutdown, unlinks a process from a supervised parent that its exit would end. The
     /// node recognizes a supervisor by the fact that it traps the exits of its children.
-    pub(super) fn spare_parent(&mut self, cx: &mut Context<'_>, process: Serial) {
-        let parent_of = |process| self.table.get(&process)?.parent;
-        let traps_exits = |process| self.table.get(&process).is_some_and(|it| it.trap_exit);
+    pub(super) fn spare_parent(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        process: Serial,
+    ) {
+        let parent_of = |process| self.registry.running.get(&process)?.parent;
+        let traps_exits =
+            |process| self.registry.running.get(&process).is_some_and(|it| it.trap_exit);
         if self.parents.can_spare == Some(true)
             && let Some(parent) = parent_of(process)
             && !traps_exits(parent)
             && parent_of(parent).is_some_and(traps_exits)
         {
-            let id = self.id(cx, parent);
-            if self.links.contains(process, id) {
-                self.unlink(cx, process, id);
+            let other = self.id(cx, parent);
+            if self.monitors.links().contains(process, other) {
+                self.feed(cx, transport, Input::Unlink { process, other });
                 if self.parents.spared.insert(parent) {
                     self.parents.new.push(parent);
                     cx.change(Change::ParentSpared { process: parent });

@@ -3,15 +3,13 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::Processes;
 use super::limits::Limit;
 use super::subscriptions::matches_node;
-use super::{Processes, Watched, send};
 use crate::config::{ManagerConfig, ProcessConfig};
 use crate::interface::{Action, Change, Context, NodeFilter, ReachNews, Signal, Transport};
-use crate::types::{
-    CloseReason, Duration, ExitReason, Instance, MonitorId, NodeId, NodeSpec, Serial,
-};
-use crate::wire::ProcessMessage;
+use crate::monitors::Input;
+use crate::types::{CloseReason, Duration, Instance, NodeId, NodeSpec, Serial};
 
 impl Processes {
     pub(crate) fn on_change(
@@ -31,28 +29,12 @@ impl Processes {
                 self.notify_node_down(cx, *instance, spec, *reason);
             }
             Change::LaneClosed { node, connection } => {
-                for ((_, monitor), notice) in self.watchers.take_sent(*node, *connection) {
-                    // Retransmit on the membership channel. The `Down` loses its order with the
-                    // lane's earlier messages, but those were lost with the lane anyway.
-                    send(cx, *node, ProcessMessage::Down { monitor, reason: notice.reason });
-                }
+                self.retransmit_notices(cx, *node, *connection);
                 self.retransmit_signals(cx, *node, *connection);
             }
             Change::LaneOpened { node } => self.on_lane_opened(cx, *node),
             Change::MembersChanged => self.on_members_changed(cx, transport),
             _ => {}
-        }
-    }
-
-    /// Sends the `Down` signals for a peer that were waiting for a congested lane.
-    pub(crate) fn on_drained(
-        &mut self,
-        cx: &mut Context<'_>,
-        transport: &mut impl Transport,
-        node: NodeId,
-    ) {
-        for (watcher, notice) in self.watchers.take_waiting(node) {
-            self.send_down(cx, transport, watcher, notice.lane, notice.reason);
         }
     }
 
@@ -73,9 +55,15 @@ impl Processes {
 
     /// Handles the graceful close of an idle session on demand. Existing monitors and links wait
     /// for the next session.
-    pub(crate) fn on_idle_end(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    pub(crate) fn on_idle_end(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        node: NodeId,
+    ) {
         self.order.forget(node);
-        self.watchers.forget(node);
+        self.notices.forget(node);
+        self.feed(cx, transport, Input::SessionIdle { node });
         self.leasing.on_routes_changed(cx);
     }
 
@@ -108,14 +96,12 @@ impl Processes {
 
     /// Whether a monitor, a link or the leases need the session with a node.
     pub(crate) fn needs_session(&self, node: NodeId) -> bool {
-        self.watches.has_node(node)
-            || self.watchers.has_node(node)
-            || self.links.has_node(node)
+        self.monitors.needs_session(node)
+            || self.notices.count(node) > 0
             || self.voters().contains(&node)
     }
 
-    /// Handles a closed session. Monitors of the peer's processes fire first, then monitors of
-    /// the peer, then links. The caller notifies subscribers last.
+    /// Handles a closed session. The caller notifies subscribers afterward.
     fn end_watches(
         &mut self,
         cx: &mut Context<'_>,
@@ -123,37 +109,10 @@ impl Processes {
         node: NodeId,
         reason: Option<CloseReason>,
     ) {
-        self.watchers.forget(node);
+        self.notices.forget(node);
         self.order.forget(node);
         self.early_mail.on_session_ended(node);
-
-        for (monitor, watched) in self.watches.take_node(node) {
-            self.fire_disconnected(cx, monitor, watched, reason);
-        }
-
-        let linked = true;
-        for (local, other) in self.links.take_node(node) {
-            self.exit_signal(cx, transport, local, other, ExitReason::NoConnection, linked);
-        }
-    }
-
-    /// Tells the owner of a removed monitor that its target cannot be reached.
-    pub(super) fn fire_disconnected(
-        &mut self,
-        cx: &mut Context<'_>,
-        monitor: MonitorId,
-        watched: Watched,
-        reason: Option<CloseReason>,
-    ) {
-        let MonitorId { owner: process, number } = monitor;
-        let signal = match watched {
-            Watched::Process { target, tag, .. } => {
-                self.on_monitor_ended(cx, monitor);
-                Signal::Down { number, target, reason: ExitReason::NoConnection, tag }
-            }
-            Watched::Node(node) => Signal::NodeLost { number, node, reason },
-        };
-        cx.act(Action::Signal { process, signal });
+        self.feed(cx, transport, Input::SessionEnded { node, reason });
     }
 
     /// Sends `NodeDown` to the subscribers, because a peer is no longer a neighbor.

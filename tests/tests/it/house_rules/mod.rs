@@ -13,11 +13,12 @@ use std::fs;
 use source::{Source, root};
 
 /// The layers of the core, from the top.
-const LAYERS: [&str; 13] = [
+const LAYERS: [&str; 14] = [
     "endpoint",
     "services",
     "node",
     "processes",
+    "monitors",
     "overlay",
     "connections",
     "messaging",

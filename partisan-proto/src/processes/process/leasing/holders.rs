@@ -18,7 +18,7 @@ impl Processes {
     /// Whether an application process holds a lease.
     pub(crate) fn is_holder(&self, process: Serial) -> bool {
         self.leasing.len() > 0
-            && self.table.get(&process).is_some_and(|it| !it.is_helper)
+            && self.registry.running.get(&process).is_some_and(|it| !it.is_helper)
             && self.leasing.names_of(process).next().is_some()
     }
 
@@ -29,7 +29,8 @@ impl Processes {
 
     /// Whether a shard of keyed servers holds a lease. No other helper of the library holds one.
     pub(crate) fn has_shards(&self) -> bool {
-        let is_helper = |holder| self.table.get(holder).is_some_and(|process| process.is_helper);
+        let is_helper =
+            |holder| self.registry.running.get(holder).is_some_and(|process| process.is_helper);
         self.leasing.deadlines.keys().any(|(holder, _)| is_helper(holder))
     }
 
@@ -41,7 +42,6 @@ impl Processes {
         process: Serial,
     ) {
         let node = self.id(cx, Serial::NODE);
-        let linked = false;
-        self.exit_signal(cx, transport, process, node, ExitReason::Shutdown, linked);
+        self.on_exit_signal(cx, transport, node, process, &ExitReason::Shutdown);
     }
 }

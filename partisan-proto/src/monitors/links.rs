@@ -11,7 +11,7 @@ use crate::types::{Incarnation, NodeId, ProcessId, Serial};
 /// after a node has sent an `Unlink` for a pair, it ignores the peer's signals about that pair
 /// until the peer has acknowledged the `Unlink`.
 #[derive(Debug, Default, Hash)]
-pub(super) struct Links {
+pub(crate) struct Links {
     /// One entry for each end on this node, so two for a link between local processes.
     pairs: OrderedSet<(Serial, ProcessId)>,
     by_other: OrderedSet<(ProcessId, Serial)>,
@@ -26,17 +26,16 @@ impl Links {
         if self.pairs.contains(&(local, other)) {
             return true;
         }
-        let count = self.counts.entry(other.node).or_default();
-        if *count >= limit {
+        if self.count(other.node) >= limit {
             return false;
         }
-        *count += 1;
+        *self.counts.entry(other.node).or_default() += 1;
         self.pairs.insert((local, other));
         self.by_other.insert((other, local));
         true
     }
 
-    pub(super) fn contains(&self, local: Serial, other: ProcessId) -> bool {
+    pub(crate) fn contains(&self, local: Serial, other: ProcessId) -> bool {
         self.pairs.contains(&(local, other))
     }
 
@@ -105,7 +104,7 @@ impl Links {
     }
 
     /// How many links there are to processes on a node.
-    pub(super) fn count(&self, node: NodeId) -> usize {
+    pub(crate) fn count(&self, node: NodeId) -> usize {
         self.counts.get(&node).copied().unwrap_or(0)
     }
 
@@ -115,7 +114,7 @@ impl Links {
             || self.unlinking.keys().any(|(_, other)| other.node == node)
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.pairs.len() + self.unlinking.len()
     }
 }

@@ -8,7 +8,7 @@ use crate::types::{MonitorId, NodeId, Serial, Target};
 
 /// The target of one monitor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Watched {
+pub(crate) enum Watched {
     /// A process.
     Process {
         target: Target,
@@ -21,6 +21,14 @@ pub(super) enum Watched {
 }
 
 impl Watched {
+    /// The watched process, or `None` for a node.
+    pub(crate) const fn target(&self) -> Option<&Target> {
+        match self {
+            Self::Process { target, .. } => Some(target),
+            Self::Node(_) => None,
+        }
+    }
+
     const fn node(&self) -> NodeId {
         match self {
             Self::Process { target, .. } => target.node(),
@@ -32,7 +40,7 @@ impl Watched {
 /// The monitors of this node's processes. Each ends exactly once: the code that removes a monitor
 /// also notifies its owner.
 #[derive(Debug, Default, Hash)]
-pub(super) struct Watches {
+pub(crate) struct Watches {
     monitors: OrderedMap<MonitorId, Watched>,
     by_node: OrderedSet<(NodeId, MonitorId)>,
 }
@@ -67,10 +75,8 @@ impl Watches {
         }
     }
 
-    /// Removes all monitors of a process.
-    pub(super) fn take_owned(&mut self, owner: Serial) -> Vec<(MonitorId, Watched)> {
-        let owned: Vec<MonitorId> = self.of(owner).map(|(monitor, _)| monitor).collect();
-        owned.into_iter().filter_map(|monitor| Some((monitor, self.take(monitor)?))).collect()
+    pub(crate) fn contains(&self, monitor: MonitorId) -> bool {
+        self.monitors.contains_key(&monitor)
     }
 
     /// Removes all monitors of a node and of its processes. Those of processes come first.
@@ -89,27 +95,27 @@ impl Watches {
     }
 
     /// Like [`Watches::has_node`], for the monitors of one process.
-    pub(super) fn has_node_of(&self, owner: Serial, node: NodeId) -> bool {
+    pub(crate) fn has_node_of(&self, owner: Serial, node: NodeId) -> bool {
         let key = |number| (node, MonitorId { owner, number });
         self.by_node.range(key(0)..=key(u64::MAX)).next().is_some()
     }
 
     /// The monitors of a node and of its processes.
-    pub(super) fn at(&self, node: NodeId) -> impl Iterator<Item = (MonitorId, &Watched)> {
+    pub(crate) fn at(&self, node: NodeId) -> impl Iterator<Item = (MonitorId, &Watched)> {
         let key = |number| (node, MonitorId { owner: Serial(number), number });
         let monitors = self.by_node.range(key(0)..=key(u64::MAX));
         monitors.filter_map(|(_, monitor)| Some((*monitor, self.monitors.get(monitor)?)))
     }
 
     /// The monitors of a process.
-    pub(super) fn of(&self, owner: Serial) -> impl Iterator<Item = (MonitorId, &Watched)> {
+    pub(crate) fn of(&self, owner: Serial) -> impl Iterator<Item = (MonitorId, &Watched)> {
         let first = 0;
         let last = u64::MAX;
         let range = MonitorId { owner, number: first }..=MonitorId { owner, number: last };
         self.monitors.range(range).map(|(monitor, watched)| (*monitor, watched))
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.monitors.len()
     }
 }

@@ -1,0 +1,241 @@
+//! The process monitors, node monitors and links of one node, as a state machine.
+//!
+//! [`Node`](crate::Node) runs on [`Monitors`]. Use it directly to get Erlang's monitors and links
+//! with your own processes and transport, or to test and fuzz them without a node.
+//!
+//! ```
+//! use partisan_proto::monitors::{Host, Input, Monitors, Output};
+//! use partisan_proto::types::{MonitorId, Serial};
+//! use partisan_proto::wire::TargetAt;
+//! use partisan_proto::{Config, ExitReason, Incarnation, NodeId, ProcessId, Signal};
+//!
+//! /// A node on which every process runs, and which is connected to all others.
+//! struct Everything(Config);
+//! impl Host for Everything {
+//!     fn config(&self) -> &Config { &self.0 }
+//!     fn find(&self, target: &TargetAt) -> Option<Serial> {
+//!         if let TargetAt::Process(process) = target { Some(process.serial) } else { None }
+//!     }
+//!     fn is_reachable(&self, _: Serial, _: NodeId) -> bool { true }
+//! }
+//!
+//! let (a, b, birth) = (NodeId::from_u64(1), NodeId::from_u64(2), Incarnation(1));
+//! let (mut on_a, mut on_b) = (Monitors::new(a, birth), Monitors::new(b, birth));
+//! let (host, mut outputs) = (Everything(Config::default()), Vec::new());
+//!
+//! // Process 1 of `a` monitors process 7 of `b`.
+//! let monitor = MonitorId { owner: Serial(1), number: 0 };
+//! let target = ProcessId { node: b, birth, serial: Serial(7) }.into();
+//! on_a.handle(Input::Monitor { monitor, target, lane: Default::default(), tag: 0 }, &host, &mut outputs);
+//! let Some(Output::Send { message, .. }) = outputs.pop() else { panic!() };
+//! on_b.handle(Input::Message { from: a, message }, &host, &mut outputs);
+//!
+//! // That process exits, and the watcher gets a signal.
+//! on_b.handle(Input::Exited { process: Serial(7), reason: ExitReason::Normal }, &host, &mut outputs);
+//! let Some(Output::Send { message, .. }) = outputs.pop() else { panic!() };
+//! on_a.handle(Input::Message { from: b, message }, &host, &mut outputs);
+//! assert!(matches!(outputs[..], [Output::Signal { process: Serial(1), signal: Signal::Down { .. } }]));
+//! assert!(on_a.is_empty() && on_b.is_empty());
+//! ```
+//!
+//! # The protocol
+//!
+//! ```text
+//! watcher's node            target's node     one end                       other end
+//! | Monitor ------------------> |             | Link -----------------------> |
+//! | Demonitor ----------------> |             | Unlink ---------------------> |
+//! | <--------------------- Down |             | <------------------- Unlinked |
+//!                                             | <----------------------- Exit |
+//! ```
+//!
+//! The watcher assigns the identifier of a monitor, so setting one costs no round trip. A `Monitor`
+//! or `Link` that cannot be set is answered with `Down` or `Exit`. On both nodes, the state lasts no
+//! longer than the session between them.
+
+mod interface;
+mod linking;
+mod links;
+mod monitoring;
+#[cfg(test)]
+mod tests;
+mod watchers;
+mod watches;
+
+pub use interface::{Host, Input, Output};
+
+use alloc::vec::Vec;
+
+use self::links::Links;
+use self::watchers::Watchers;
+pub(crate) use self::watchers::{Watcher, watchers_of};
+use self::watches::{Watched, Watches};
+use crate::interface::Lane;
+use crate::types::{ChannelId, CloseReason, ExitReason, Incarnation, NodeId, ProcessId, Serial};
+use crate::wire::{ProcessAt, ProcessMessage, TargetAt};
+
+/// The monitors and links of one node: those that its processes have set, and those on them.
+///
+/// It has no clock and no timers. Give each event to [`handle`](Self::handle), and perform the
+/// outputs in order. The caller has three duties:
+///
+/// - **Carry messages.** Within a session, deliver each [`Output::Send`] to the peer's machine
+///   exactly once and in order. If one may be lost, end the session.
+/// - **End sessions on both nodes** with [`Input::SessionEnded`], and deliver no message of that
+///   session afterward.
+/// - **Report each exit** of a process with [`Input::Exited`], including one that an
+///   [`Output::Exit`] has caused.
+///
+/// Then each monitor fires exactly once unless it is canceled, both ends of a link agree on it once
+/// no message is in flight, and nothing remains of a process that has exited. No sequence of inputs
+/// makes the machine panic.
+#[derive(Debug, Hash)]
+pub struct Monitors {
+    node: NodeId,
+    birth: Incarnation,
+    watches: Watches,
+    watchers: Watchers,
+    links: Links,
+}
+
+/// The arguments that accompany an input.
+struct Turn<'a> {
+    host: &'a dyn Host,
+    outputs: &'a mut Vec<Output>,
+}
+
+impl Monitors {
+    /// Creates the machine of a node, whose processes have this [`birth`](ProcessId::birth).
+    #[must_use]
+    pub fn new(node: NodeId, birth: Incarnation) -> Self {
+        Self {
+            node,
+            birth,
+            watches: Watches::default(),
+            watchers: Watchers::default(),
+            links: Links::default(),
+        }
+    }
+
+    /// Handles one input, and appends its outputs.
+    pub fn handle(&mut self, input: Input, host: &dyn Host, outputs: &mut Vec<Output>) {
+        let turn = &mut Turn { host, outputs };
+        match input {
+            Input::Monitor { monitor, target, lane, tag } => {
+                self.monitor(turn, monitor, target, lane, tag);
+            }
+            Input::MonitorNode { monitor, node } => self.monitor_node(turn, monitor, node),
+            Input::Demonitor { monitor } => _ = self.cancel(turn, monitor),
+            Input::Link { process, other } => self.link(turn, process, other),
+            Input::Unlink { process, other } => _ = self.unlink(turn, process, other),
+            Input::Exited { process, reason } => {
+                self.end_monitors_of(turn, process, &reason);
+                self.end_links_of(turn, process, &reason);
+            }
+
+            Input::Message { from, message } => self.on_message(turn, from, message),
+            Input::SessionEnded { node, reason } => self.on_session_ended(turn, node, reason),
+            Input::SessionIdle { node } => self.watchers.forget(node),
+            Input::MonitorFailed { monitor } => {
+                if let Some(watched) = self.cancel(turn, monitor) {
+                    turn.fire_disconnected(monitor, watched, None);
+                }
+            }
+            Input::LinkFailed { process, other } => {
+                if self.unlink(turn, process, other) {
+                    turn.exit(process, other, ExitReason::NoConnection);
+                }
+            }
+        }
+    }
+
+    /// The processes to which a local process is linked, in ascending order.
+    pub fn linked_to(&self, process: Serial) -> impl Iterator<Item = ProcessId> {
+        self.links.of(process)
+    }
+
+    /// Whether a monitor or a link depends on the session with a peer, which is then not idle.
+    #[must_use]
+    pub fn needs_session(&self, node: NodeId) -> bool {
+        self.watches.has_node(node) || self.watchers.count(node) > 0 || self.links.has_node(node)
+    }
+
+    /// Whether the machine keeps nothing: no monitor, no link and no unacknowledged unlink.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.watches.len() + self.watchers.len() + self.links.len() == 0
+    }
+
+    /// The monitors that local processes have set.
+    pub(crate) const fn watches(&self) -> &Watches {
+        &self.watches
+    }
+
+    /// The monitors on local processes.
+    pub(crate) const fn watchers(&self) -> &Watchers {
+        &self.watchers
+    }
+
+    pub(crate) const fn links(&self) -> &Links {
+        &self.links
+    }
+
+    fn on_message(&mut self, turn: &mut Turn<'_>, peer: NodeId, message: ProcessMessage) {
+        match message {
+            ProcessMessage::Monitor { monitor, target, channel, key } => {
+                // A channel that this node does not know becomes the default channel, as for
+                // messages.
+                let channels = &turn.host.config().channels;
+                let channel = channel.and_then(|name| channels.id(name.as_str()));
+                let lane = Lane { channel: channel.unwrap_or(ChannelId::DEFAULT), key };
+                self.on_monitor(turn, (peer, monitor), &target, lane);
+            }
+            ProcessMessage::Demonitor { monitor } => self.watchers.remove((peer, monitor)),
+            ProcessMessage::Down { monitor, reason } => self.on_down(turn, peer, monitor, reason),
+
+            ProcessMessage::Link { from, to } => self.on_link(turn, from.on(peer), to),
+            ProcessMessage::Unlink { from, to } => self.on_unlink(turn, from.on(peer), to),
+            ProcessMessage::Unlinked { from, to } => self.links.unlinked(to.serial, from.on(peer)),
+            ProcessMessage::Exit { from, to, reason, linked: true } => {
+                self.on_exit(turn, from.on(peer), &to, reason);
+            }
+            _ => {}
+        }
+    }
+
+    fn on_session_ended(&mut self, turn: &mut Turn<'_>, node: NodeId, reason: Option<CloseReason>) {
+        self.watchers.forget(node);
+        for (monitor, watched) in self.watches.take_node(node) {
+            turn.fire_disconnected(monitor, watched, reason);
+        }
+        for (process, other) in self.links.take_node(node) {
+            turn.exit(process, other, ExitReason::NoConnection);
+        }
+    }
+
+    const fn id(&self, serial: Serial) -> ProcessId {
+        ProcessId { node: self.node, birth: self.birth, serial }
+    }
+
+    fn is_running(&self, turn: &Turn<'_>, process: Serial) -> bool {
+        turn.host.find(&TargetAt::Process(ProcessAt::of(self.id(process)))).is_some()
+    }
+}
+
+impl Turn<'_> {
+    fn send(&mut self, to: NodeId, lane: Lane, message: ProcessMessage) {
+        self.outputs.push(Output::Send { to, lane, message });
+    }
+
+    /// Sends a local process's request. Returns `false` if the host cannot send it.
+    fn try_send(&mut self, from: Serial, to: NodeId, lane: Lane, message: ProcessMessage) -> bool {
+        let can_send = self.host.can_send(from, to, lane, &message);
+        if can_send {
+            self.send(to, lane, message);
+        }
+        can_send
+    }
+
+    fn exit(&mut self, process: Serial, from: ProcessId, reason: ExitReason) {
+        self.outputs.push(Output::Exit { process, from, reason });
+    }
+}
