@@ -193,7 +193,7 @@ impl GroupServer {
             // flood the cluster. So the first request to a member is sent directly and waits for
             // the lane. A peer that is not a member may never get a lane: it gets a relayed request
             // after a delay.
-            let is_direct = !peer.is_asked && self.discovery.is_member(*node);
+            let is_direct = !peer.is_asked && self.topology.is_member(*node);
             if !is_direct && !peer.is_asked && now.since(due) < RETRY_INTERVAL {
                 continue;
             }
@@ -235,7 +235,8 @@ impl GroupServer {
 
     /// Serves the requests that waited, as soon as the server knows the names of its cluster.
     pub(super) fn end_catch_up(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(catch_up) = self.catch_up.take_if(|it| it.is_over(cx, self.has_neighbor_churn))
+        let Some(catch_up) =
+            self.catch_up.take_if(|it| it.is_over(cx, self.topology.has_neighbor_churn))
         else {
             return;
         };

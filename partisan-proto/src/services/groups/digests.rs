@@ -11,8 +11,8 @@
 //!   common clients thus carry the heartbeats after all.
 //! - A client with any other neighbor, such as a server before 0.1.5, always compares in full.
 //! - The heartbeats that a client knows are old, so they cannot expose an outdated death notice. It
-//!   therefore believes a notice only if no higher heartbeat follows soon. That is the refutation of the
-//!   node itself, or comes from the full comparison that each new session causes.
+//!   therefore [believes a notice](super::detector) only if no higher heartbeat follows soon. That is the
+//!   refutation of the node itself, or comes from the full comparison that each new session causes.
 
 use alloc::vec::Vec;
 
@@ -21,25 +21,19 @@ use super::messages::{MemberMessage, hub_name};
 use super::records::Change;
 use super::{GroupServer, RecordPart, RecordState};
 use crate::processes::ActorContext;
-use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::{Duration, Instant, NodeId};
+use crate::types::ordered::OrderedSet;
+use crate::types::{Duration, NodeId};
 
 /// How long a client waits before it asks again for a digest that differed, because a broadcast may have
 /// been in flight.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// How long a client waits for a heartbeat that refutes a death notice.
-const NOTICE_DELAY: Duration = Duration::from_millis(500);
 
 /// The state of a hub or a client.
 #[derive(Debug, Default)]
 pub(super) struct Digests {
     /// On a hub: the other servers of the star that are connected.
     pub(super) servers: OrderedSet<NodeId>,
-    /// Whether a hub has ever vouched for the records, so that their heartbeats may be old.
-    has_old_heartbeats: bool,
     is_retrying: bool,
-    /// The death notices that wait, each with the time from which it is believed.
-    notices: OrderedMap<NodeId, (RecordState, Instant)>,
 }
 
 impl GroupServer {
@@ -60,7 +54,7 @@ impl GroupServer {
         if self.digests.servers.remove(&node) {
             self.roll_call.on_server_down();
         } else if self.is_hub(node)
-            && self.has_only_hubs(cx)
+            && self.topology.has_only_hubs(&self.records, cx.me().node)
             && let Some(hub) = next_in_turn(cx.me().node, self.compared, self.neighbors(cx.now()))
         {
             self.ask_digest(cx, hub);
@@ -68,19 +62,12 @@ impl GroupServer {
     }
 
     pub(super) fn is_hub(&self, node: NodeId) -> bool {
-        self.is_partial && self.records.announced(node, &hub_name(node)).is_some()
-    }
-
-    /// Whether this server is a client that has only hubs for neighbors.
-    pub(super) fn has_only_hubs(&self, cx: &ActorContext<'_>) -> bool {
-        !self.connected.is_empty()
-            && !self.is_hub(cx.me().node)
-            && self.connected.keys().all(|node| self.is_hub(*node))
+        self.topology.is_hub(&self.records, node)
     }
 
     pub(super) fn ask_digest(&self, cx: &mut ActorContext<'_>, hub: NodeId) {
         if let Some(own) = self.records.state(cx.me().node)
-            && self.connected.contains_key(&hub)
+            && self.topology.is_connected(hub)
         {
             Self::send(cx, hub, MemberMessage::AskDigest(own).write());
         }
@@ -107,7 +94,6 @@ impl GroupServer {
         self.digests.is_retrying = !is_equal && !self.digests.is_retrying;
 
         if is_equal {
-            self.digests.has_old_heartbeats = true;
             self.records.vouch_for_all(cx.now());
         } else if self.digests.is_retrying {
             self.schedule(cx, RETRY_DELAY, Task::AskDigest(hub.node));
@@ -118,7 +104,7 @@ impl GroupServer {
 
     /// Fetches the heartbeats that a client lacks, because a new peer may send outdated death notices.
     pub(super) fn refresh_heartbeats(&self, cx: &mut ActorContext<'_>) {
-        if self.digests.has_old_heartbeats {
+        if self.records.has_old_heartbeats() {
             self.compare_with_hubs(cx);
         }
     }
@@ -126,39 +112,6 @@ impl GroupServer {
     fn compare_with_hubs(&self, cx: &mut ActorContext<'_>) {
         for hub in self.neighbors(cx.now()).filter(|node| self.is_hub(*node)).collect::<Vec<_>>() {
             self.exchange_heartbeats(cx, hub);
-        }
-    }
-
-    /// Keeps a death notice for later if it would be believed only for lack of a recent heartbeat.
-    /// Returns whether it did.
-    pub(super) fn defer_notice(&mut self, cx: &mut ActorContext<'_>, lost: RecordState) -> bool {
-        let is_deferred = self.digests.has_old_heartbeats
-            && self.records.state(lost.node).is_some()
-            && !self.records.has_fresher(&lost)
-            && !self.suspicions.contains(lost.node);
-        if is_deferred {
-            let delay = cx.rtt().overlay(NOTICE_DELAY);
-            let fresh = (lost, cx.now() + delay);
-            let known = self.digests.notices.entry(lost.node).or_insert(fresh);
-            let (pending, _) = *known;
-            if (pending.server, pending.beat) < (lost.server, lost.beat) {
-                *known = fresh;
-            }
-            self.schedule(cx, delay, Task::AcceptNotices);
-        }
-        is_deferred
-    }
-
-    /// Applies the deferred death notices that are due. Those that were refuted have no effect.
-    pub(super) fn accept_notices(&mut self, cx: &mut ActorContext<'_>) {
-        let now = cx.now();
-        let due = self.digests.notices.values().filter(|(_, due)| *due <= now);
-        for lost in due.map(|(lost, _)| *lost).collect::<Vec<_>>() {
-            self.digests.notices.remove(&lost.node);
-            self.mark_dead(cx, &lost);
-        }
-        if let Some(next) = self.digests.notices.values().map(|(_, due)| *due).min() {
-            self.schedule(cx, next.since(now), Task::AcceptNotices);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The directory: which nodes are alive, and which services they run.
 //!
-//! The records already say which nodes are alive, and [suspicion](super::suspicion) decides when one
-//! is dead. So a server of another service only *enlists* in its node's record. It then learns when
-//! any server of the same service comes or goes, whether that server has ended or its node has died.
+//! The records already say which nodes are alive, and the [failure detector](super::detector) decides
+//! when one is dead. So a server of another service only *enlists* in its node's record. It then learns
+//! when any server of the same service comes or goes, whether that server has ended or its node has died.
 //!
 //! Leases do not use the directory, because a quorum must not shrink when nodes seem dead.
 

@@ -9,16 +9,16 @@
 //!
 //! Any other new session costs one message each way, and no broadcast.
 
-use alloc::sync::Arc;
 use alloc::vec;
 
+use super::detector::{Heartbeat, Input, RECONNECT_DELAY};
 use super::exchange::Task;
 use super::messages::MemberMessage;
-use super::suspicion::RECONNECT_DELAY;
+use super::topology::SETTLE_TIME;
 use super::{GroupNews, GroupServer, RecordPart, RecordState};
 use crate::interface::{Dissemination, ReachNews};
 use crate::processes::ActorContext;
-use crate::types::{Duration, Instant, Member, NodeId};
+use crate::types::{Duration, Instant, NodeId};
 
 /// How long a server delays its greeting, so that one broadcast covers its first sessions and
 /// members.
@@ -31,10 +31,6 @@ pub(super) const MAX_RESPONDERS: usize = 3;
 /// How long a server delays an invitation. Servers that start together learn of each other
 /// meanwhile, so fewer of them take themselves for the successor.
 const INVITATION_DELAY: Duration = Duration::from_millis(50);
-/// The age at which a session with a member counts as [settled](GroupServer::is_settled).
-const SETTLE_TIME: Duration = Duration::from_millis(100);
-/// How much longer a session with any other peer takes to count as settled.
-const MAX_SETTLE_TIME: Duration = Duration::from_secs(6);
 /// How long an unknown peer has to greet. Servers before 0.1.3 take 500 ms.
 const GREETING_TIMEOUT: Duration = Duration::from_millis(600);
 /// The minimum interval between comparisons that unsolicited invitations trigger. When a partition
@@ -44,43 +40,23 @@ const MIN_INVITATION_INTERVAL: Duration = Duration::from_secs(1);
 /// The state of one server's discovery.
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
-    pub(super) members: Arc<[Member]>,
     /// Whether this server has sent a search and has not been invited yet.
     is_searching: bool,
     /// When this server last accepted an invitation.
     accepted_at: Option<Instant>,
 }
 
-impl Discovery {
-    pub(super) fn is_member(&self, node: NodeId) -> bool {
-        self.member(node).is_some()
-    }
-
-    pub(super) fn member(&self, node: NodeId) -> Option<&Member> {
-        self.members.iter().find(|member| member.spec.id() == node)
-    }
-}
-
 impl GroupServer {
     /// Handles what the node says about its overlay and its settings.
     pub(super) fn on_reach(&mut self, cx: &mut ActorContext<'_>, news: ReachNews) {
         match news {
-            ReachNews::NeighborsChange => self.has_neighbor_churn = true,
-            ReachNews::NoMesh => self.is_partial = true,
+            ReachNews::NeighborsChange => self.topology.has_neighbor_churn = true,
+            ReachNews::NoMesh => self.topology.is_partial = true,
             ReachNews::Roster => self.begin_roster(cx),
             ReachNews::StarServer(node) => self.on_star_server(cx, node),
             ReachNews::ClientBackoff(backoff) => self.roll_call.await_clients(cx.now() + backoff),
-            ReachNews::Unreachable(node) => self.on_unreachable(cx, node),
-            // A neighbor behind a partition will declare this node dead. A higher heartbeat makes the others
-            // verify that verdict.
-            ReachNews::Silent(node) => {
-                let is_witness = self.has_neighbor_churn && self.records.state(node).is_some();
-                if is_witness
-                    && self.suspicions.on_silence(cx.now(), self.discovery.is_member(node))
-                {
-                    self.broadcast_heartbeat(cx, Dissemination::Thorough);
-                }
-            }
+            ReachNews::Unreachable(node) => self.detect(cx, Input::Unreachable(node)),
+            ReachNews::Silent(node) => self.detect(cx, Input::Silent(node)),
             _ => {}
         }
     }
@@ -88,8 +64,8 @@ impl GroupServer {
     /// Handles a new session. The first one starts the catch-up and the greeting. A later peer gets
     /// a heartbeat if its record is known, and otherwise an invitation, unless it greets in time.
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        if self.connected.is_empty() {
-            self.suspicions.end_isolation(cx.now(), &mut self.records);
+        if self.topology.is_isolated() {
+            self.detect(cx, Input::Joined);
             self.begin_fetching(cx);
             self.begin_greeting(cx);
         }
@@ -99,7 +75,7 @@ impl GroupServer {
         }
 
         self.refresh_heartbeats(cx);
-        self.connected.insert(node, cx.now() + cx.rtt().scale(SETTLE_TIME));
+        self.topology.peers.insert(node, cx.now() + cx.rtt().scale(SETTLE_TIME));
         self.probes.on_heard(node);
         self.roll_call.on_node_up(cx.now(), node);
         self.on_peer_for_roster();
@@ -107,7 +83,7 @@ impl GroupServer {
         match self.records.state(node) {
             // The scheduled greeting will reach this peer too.
             _ if self.is_scheduled(Task::Greet) => {}
-            Some(_) => self.schedule(cx, SETTLE_TIME, Task::SendHeartbeat(node)),
+            Some(_) => self.schedule(cx, SETTLE_TIME, Task::Heartbeat(Heartbeat::ToPeer(node))),
             None => {
                 self.schedule(cx, cx.rtt().overlay(GREETING_TIMEOUT), Task::InviteUnknown(node))
             }
@@ -122,20 +98,11 @@ impl GroupServer {
         }
     }
 
-    /// Whether a session is old enough that its lanes are probably open. An overlay has many short
-    /// sessions that never open one, and a relay would flood a message for such a peer.
-    pub(super) fn is_settled(&self, now: Instant, node: NodeId) -> bool {
-        self.connected.get(&node).is_some_and(|&settles_at| {
-            now >= settles_at + MAX_SETTLE_TIME
-                || (now >= settles_at && self.discovery.is_member(node))
-        })
-    }
-
     /// Broadcasts the greeting, and also a search if the record of any peer is still unknown.
     pub(super) fn greet(&mut self, cx: &mut ActorContext<'_>) {
         self.rewind_broadcasts(cx.me().node);
         self.broadcast_heartbeat(cx, Dissemination::Usual);
-        self.discovery.is_searching = self.connected_servers().count() < self.connected.len();
+        self.discovery.is_searching = self.connected_servers().count() < self.topology.peers.len();
         if self.discovery.is_searching {
             self.search(cx, 1);
             self.schedule(cx, cx.rtt().overlay(SEARCH_TIMEOUT), Task::RepeatSearch);
@@ -197,8 +164,8 @@ impl GroupServer {
         // Check again, because a closer successor may have appeared during the delay.
         if self.is_responder(cx.me().node, node, responders) && !self.is_scheduled(Task::Greet) {
             self.invite(cx, node);
-            if !self.connected.contains_key(&node) {
-                self.schedule(cx, RECONNECT_DELAY, Task::RefreshNeighbor);
+            if !self.topology.is_connected(node) {
+                self.schedule(cx, RECONNECT_DELAY, Task::Heartbeat(Heartbeat::ToAnyNeighbor));
             }
         }
     }
@@ -212,7 +179,7 @@ impl GroupServer {
 
     /// Sends a peer a new heartbeat and the version of this node's record.
     pub(super) fn send_heartbeat(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        if self.await_settled(cx, node, Task::SendHeartbeat(node))
+        if self.await_settled(cx, node, Task::Heartbeat(Heartbeat::ToPeer(node)))
             && let Some(state) = self.raise_heartbeat(cx)
         {
             Self::send(cx, node, GroupNews::Record(RecordPart::empty(state)).write());
@@ -231,8 +198,8 @@ impl GroupServer {
 
     /// Returns whether a session is settled. If it is still too young, reschedules the task.
     fn await_settled(&mut self, cx: &mut ActorContext<'_>, node: NodeId, task: Task) -> bool {
-        let is_settled = self.is_settled(cx.now(), node);
-        if !is_settled && self.connected.contains_key(&node) {
+        let is_settled = self.topology.is_settled(cx.now(), node);
+        if !is_settled && self.topology.is_connected(node) {
             self.schedule(cx, SETTLE_TIME, task);
         }
         is_settled
@@ -271,13 +238,13 @@ impl GroupServer {
             self.request_all(cx, from);
             // An unsolicited invitation means that the peer lacks this node's record. The nodes
             // behind it may lack it too, so greet them all.
-            if !is_solicited && self.connected.contains_key(&from) {
+            if !is_solicited && self.topology.is_connected(from) {
                 self.schedule(cx, GREET_DELAY, Task::Greet);
             }
         }
         // A peer invites only once, and cannot know whether it was heard. A heartbeat makes it fetch
         // this node's record, which it would otherwise lack until the next anti-entropy round.
-        if self.connected.contains_key(&from) && !self.is_scheduled(Task::Greet) {
+        if self.topology.is_connected(from) && !self.is_scheduled(Task::Greet) {
             self.send_heartbeat(cx, from);
         }
 

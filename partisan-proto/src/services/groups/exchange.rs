@@ -10,10 +10,11 @@ use core::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
+use super::detector::{Heartbeat, Input, Timer};
 use super::messages::{MemberMessage, NodeValues};
+use super::notice::Notice;
 use super::records::Outcome;
 use super::roster::ROSTER_GROUP;
-use super::suspicion::Cause;
 use super::{GROUP_HANDLER, GroupNews, GroupServer, NEWS_HANDLER, RecordPart, RecordState};
 use crate::interface::{Broadcast, Dissemination};
 use crate::processes::ActorContext;
@@ -37,10 +38,10 @@ pub(super) enum Task {
     Compare,
     /// Broadcast the pending changes of this node.
     BroadcastChanges,
-    /// Broadcast a heartbeat, for servers that suspect this one.
-    BroadcastHeartbeat,
-    /// Flood the current heartbeat, in answer to a challenge.
-    FloodHeartbeat,
+    /// Send this node's heartbeat.
+    Heartbeat(Heartbeat),
+    /// Pass this timer to the failure detector.
+    Detect(Timer),
     /// Poll the peers during the initial synchronization.
     CatchUp,
     /// Stop holding back reads for the initial synchronization.
@@ -60,32 +61,12 @@ pub(super) enum Task {
     /// Invite a new server to compare, if this server is among the given number of its ring
     /// successors.
     AnswerSearch(NodeId, usize),
-    /// Send a new heartbeat to a new peer, whose record this server has.
-    SendHeartbeat(NodeId),
     /// Invite a new peer to compare, if this server still lacks its record.
     InviteUnknown(NodeId),
-    /// Send a heartbeat to one neighbor, because the latest one went to a node that is not a neighbor.
-    RefreshNeighbor,
-    /// Refute the suspicion that a former peer must have about this node.
-    Refute,
-    /// Suspect a node that could not be reached, unless it has been declared dead meanwhile.
-    Suspect(NodeId),
-    /// Challenge a suspect whose heartbeat is still this one.
-    Challenge(RecordState),
-    /// Challenge that suspect even though this server's heartbeat should have prompted an answer.
-    LastChallenge(RecordState),
-    /// Declare a suspect dead if its heartbeat is still this one.
-    SuspicionTimeout(RecordState),
-    /// Tell a connected node that another server has declared it dead.
-    ForwardDeathNotice(RecordState),
-    /// Accept another server's declaration that a connected node is dead.
-    AcceptDeath(RecordState),
     /// Stop holding back senders for this node's answer to a probe.
     ProbeTimeout(NodeId),
     /// Ask a hub again, because its digest has differed.
     AskDigest(NodeId),
-    /// Believe the deferred death notices that are due.
-    AcceptNotices,
     /// Tell more watchers and followers about changes.
     FlushChanges,
     /// Begin the roll call that is due.
@@ -117,8 +98,8 @@ impl GroupServer {
         match task {
             Task::Compare => self.compare(cx),
             Task::BroadcastChanges => self.broadcast_changes(cx, Dissemination::Usual),
-            Task::BroadcastHeartbeat => self.broadcast_heartbeat(cx, Dissemination::Thorough),
-            Task::FloodHeartbeat => self.flood_heartbeat(cx),
+            Task::Heartbeat(heartbeat) => self.prove_alive(cx, heartbeat),
+            Task::Detect(timer) => self.detect(cx, Input::Timer(timer)),
             Task::CatchUp => self.poll_peers(cx),
             Task::EndFetching => self.first_reads.on_timeout(),
             Task::EndRosterWait => self.end_roster_wait(cx),
@@ -132,29 +113,16 @@ impl GroupServer {
             Task::Greet => self.greet(cx),
             Task::RepeatSearch => self.repeat_search(cx),
             Task::AnswerSearch(node, responders) => self.answer_search(cx, node, responders),
-            Task::SendHeartbeat(node) => self.send_heartbeat(cx, node),
             Task::InviteUnknown(node) => self.invite_unknown(cx, node),
-            Task::RefreshNeighbor => self.refresh_neighbor(cx),
-
-            Task::Suspect(node) => {
-                self.suspect_indirectly(cx, node, Cause::Unreachable, Duration::ZERO)
-            }
-            Task::Refute => self.refute(cx),
-            Task::Challenge(state) => self.challenge(cx, state),
-            Task::LastChallenge(state) => self.last_challenge(cx, state),
-            Task::SuspicionTimeout(state) => self.on_suspicion_timeout(cx, state),
-            Task::ForwardDeathNotice(state) => self.forward_death_notice(cx, state),
-            Task::AcceptDeath(state) => self.mark_dead(cx, &state),
             Task::ProbeTimeout(node) => self.probes.on_timeout(node),
             Task::AskDigest(hub) => self.ask_digest(cx, hub),
-            Task::AcceptNotices => self.accept_notices(cx),
             // That follows every input.
             Task::FlushChanges => {}
             Task::BeginRollCall => self.roll_call.begin(self.nodes_to_call(cx)),
             Task::ContinueRollCall => self.continue_roll_call(cx),
             Task::ListAlone(since) => {
                 if let Some(roster) = &mut self.roster
-                    && self.suspicions.isolated_at() == Some(since)
+                    && self.detector.isolated_at == Some(since)
                 {
                     roster.on_isolated();
                 }
@@ -165,7 +133,7 @@ impl GroupServer {
     pub(super) fn on_news(&mut self, cx: &mut ActorContext<'_>, news: GroupNews) {
         match news {
             GroupNews::Record(part) => self.on_record(cx, part),
-            GroupNews::Lost(state) => self.on_death_notice(cx, state),
+            GroupNews::Lost(lost) => self.on_death_notice(cx, Notice::from_wire(lost)),
             // This combination of flags encodes an invitation, in a form that every release reads.
             GroupNews::Compare { from, known, all: false, mutual: true } => {
                 self.on_invitation(cx, from, &known);
@@ -203,12 +171,6 @@ impl GroupServer {
         self.broadcast_to(cx, NEWS_HANDLER, payload, Dissemination::Thorough.ephemeral_key());
     }
 
-    fn flood_heartbeat(&self, cx: &mut ActorContext<'_>) {
-        if let Some(state) = self.records.state(cx.me().node) {
-            self.flood(cx, GroupNews::Record(RecordPart::empty(state)).write());
-        }
-    }
-
     /// Broadcasts unless the node is isolated. In that case the broadcast cache would keep the
     /// message, and deliver it to later peers when it is stale.
     fn broadcast_to(
@@ -218,7 +180,7 @@ impl GroupServer {
         payload: Bytes,
         key: Bytes,
     ) {
-        if !self.connected.is_empty() {
+        if !self.topology.is_isolated() {
             let handler = HandlerId::of_library(handler);
             cx.broadcast(Broadcast { handler, key, payload });
         }
@@ -226,6 +188,25 @@ impl GroupServer {
 
     pub(super) fn send(cx: &mut ActorContext<'_>, to: NodeId, payload: Bytes) {
         cx.relay(Self::on(to).target(), payload);
+    }
+
+    /// Sends this node's heartbeat.
+    pub(super) fn prove_alive(&mut self, cx: &mut ActorContext<'_>, heartbeat: Heartbeat) {
+        let me = cx.me().node;
+        match heartbeat {
+            Heartbeat::Broadcast(spread) => self.broadcast_heartbeat(cx, spread),
+            Heartbeat::Flood => {
+                if let Some(state) = self.records.state(me) {
+                    self.flood(cx, GroupNews::Record(RecordPart::empty(state)).write());
+                }
+            }
+            Heartbeat::ToPeer(node) => self.send_heartbeat(cx, node),
+            Heartbeat::ToAnyNeighbor => {
+                if let Some(node) = next_in_turn(me, self.compared, self.neighbors(cx.now())) {
+                    self.send_heartbeat(cx, node);
+                }
+            }
+        }
     }
 
     /// Raises this node's heartbeat, and returns the new state of its record.
@@ -237,7 +218,7 @@ impl GroupServer {
     /// Broadcasts a new heartbeat, together with any pending changes.
     pub(super) fn broadcast_heartbeat(&mut self, cx: &mut ActorContext<'_>, spread: Dissemination) {
         self.raise_heartbeat(cx);
-        self.suspicions.on_heartbeat_sent();
+        self.detect(cx, Input::HeartbeatBroadcast);
         self.broadcast_changes(cx, spread);
     }
 
@@ -293,7 +274,7 @@ impl GroupServer {
         let left = self.records.end_if_left(cx.now(), &state);
         self.propagate(cx, left);
 
-        if self.records.died_at(&state).is_some() && !self.connected.contains_key(&state.node) {
+        if self.records.died_at(&state).is_some() && !self.topology.is_connected(state.node) {
             self.roll_call.on_revival(cx.now());
         }
         if let Some(roster) = &mut self.roster {
@@ -320,7 +301,7 @@ impl GroupServer {
         let is_new = self.records.state(node).is_none_or(|known| known.server < part.state.server);
         self.apply(cx, part);
         self.repair_if_due(cx, node);
-        self.on_heartbeat(cx, &state);
+        self.detect(cx, Input::Heartbeat(state));
         if is_new {
             self.on_new_server(cx, node);
         }
@@ -341,11 +322,17 @@ impl GroupServer {
 
     /// Handles another node's view of this node's record. A replica from before a restart may
     /// outrank the current record, in which case the server raises its term.
-    pub(super) fn on_own_state(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
+    fn on_own_state(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
         if self.records.supersede(state) {
-            self.rewind_broadcasts(state.node);
-            self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
+            self.repeat_record(cx);
         }
+    }
+
+    /// Schedules a broadcast of a new heartbeat and the whole record.
+    pub(super) fn repeat_record(&mut self, cx: &mut ActorContext<'_>) {
+        self.rewind_broadcasts(cx.me().node);
+        let heartbeat = Heartbeat::Broadcast(Dissemination::Thorough);
+        self.schedule(cx, BATCH_DELAY, Task::Heartbeat(heartbeat));
     }
 
     /// Runs one round of anti-entropy: raises the heartbeat, expires silent nodes, and compares
@@ -371,14 +358,14 @@ impl GroupServer {
         let Some(next) = next else { return };
         self.compared = Some(next);
 
-        if self.has_only_hubs(cx) {
+        if self.topology.has_only_hubs(&self.records, me) {
             return self.ask_digest(cx, next);
         }
         self.compare_with(cx, next);
 
         // Gossip between neighbors stops at nodes without a server, so live servers behind them would
         // expire.
-        if self.connected_servers().count() < self.connected.len() {
+        if self.connected_servers().count() < self.topology.peers.len() {
             let overdue: Vec<_> = self.records.overdue(cx.now()).collect();
             let round = self.records.state(me).map_or(0, |own| own.beat);
             if !overdue.is_empty() {
@@ -398,12 +385,12 @@ impl GroupServer {
 
     /// The connected nodes whose records this server has.
     pub(super) fn connected_servers(&self) -> impl Iterator<Item = NodeId> {
-        self.connected.keys().copied().filter(|node| self.records.state(*node).is_some())
+        self.topology.peers.keys().copied().filter(|node| self.records.state(*node).is_some())
     }
 
     /// The connected servers whose sessions are old enough that their lanes are probably open.
     pub(super) fn neighbors(&self, now: Instant) -> impl Iterator<Item = NodeId> {
-        self.connected_servers().filter(move |node| self.is_settled(now, *node))
+        self.connected_servers().filter(move |node| self.topology.is_settled(now, *node))
     }
 
     /// Starts a compact comparison. The receiver sends its own heartbeats in return.
@@ -439,7 +426,7 @@ impl GroupServer {
                 self.apply(cx, RecordPart::empty(RecordState { beat, version, ..own }));
             }
         }
-        self.renew_suspicions(cx);
+        self.detect(cx, Input::Gossip);
 
         if !is_answer {
             let is_answer = true;
@@ -531,8 +518,8 @@ impl GroupServer {
 
     /// Tells another server which of the nodes in its list are dead.
     fn send_death_notices(&self, cx: &mut ActorContext<'_>, to: NodeId, known: &[RecordState]) {
-        for lost in self.records.dead_among(known) {
-            Self::send(cx, to, GroupNews::Lost(lost).write());
+        for notice in self.records.dead_among(known) {
+            Self::send(cx, to, notice.to_news().write());
         }
     }
 
@@ -571,7 +558,7 @@ impl GroupServer {
             self.gaps.on_withheld(state.node, from);
             is_complete = false;
         }
-        self.renew_suspicions(cx);
+        self.detect(cx, Input::Gossip);
         if has_new_changes {
             self.repair(cx, Some(from));
         }

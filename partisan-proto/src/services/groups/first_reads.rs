@@ -40,7 +40,7 @@ impl GroupServer {
     /// Whether reads have to wait for the first synchronization.
     pub(in crate::services) fn is_fetching(&self) -> bool {
         let awaits_records =
-            || self.catch_up.as_ref().is_some_and(|it| it.may_learn(self.is_partial));
+            || self.catch_up.as_ref().is_some_and(|it| it.may_learn(self.topology.is_partial));
         !self.first_reads.is_over && (awaits_records() || self.lacks_values())
     }
 

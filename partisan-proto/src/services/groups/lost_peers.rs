@@ -32,7 +32,8 @@ impl GroupServer {
     /// Invites the next connected peer that was declared dead, and still runs a group server.
     pub(super) fn invite_lost_peer(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
-        let settled = self.connected.keys().copied().filter(|node| self.is_settled(now, *node));
+        let settled =
+            self.topology.peers.keys().copied().filter(|node| self.topology.is_settled(now, *node));
         let lost = Vec::from_iter(settled.filter(|node| self.records.state(*node).is_none()));
 
         let LostPeers { monitors, invited } = &mut self.lost_peers;
@@ -64,7 +65,7 @@ impl GroupServer {
         if had_neighbor && self.connected_servers().next().is_none() {
             self.begin_greeting(cx);
             if let Some(catch_up) = &mut self.catch_up {
-                self.connected.keys().for_each(|node| catch_up.on_node_up(cx.now(), *node));
+                self.topology.peers.keys().for_each(|node| catch_up.on_node_up(cx.now(), *node));
             }
         }
     }

@@ -166,6 +166,8 @@
 mod catch_up;
 mod change_log;
 mod choosing;
+mod detection;
+mod detector;
 mod digests;
 pub(super) mod directory;
 mod discovery;
@@ -176,6 +178,7 @@ mod followers;
 mod lost_peers;
 mod members;
 mod messages;
+mod notice;
 mod probes;
 mod reading;
 mod records;
@@ -184,9 +187,9 @@ mod roll_call;
 mod roster;
 mod sending;
 mod server;
-mod suspicion;
 #[cfg(test)]
 mod tests;
+mod topology;
 mod transfers;
 mod values;
 mod watchers;

@@ -68,8 +68,7 @@ impl GroupServer {
     /// since.
     pub(super) fn probe_of(&self, node: NodeId) -> Option<Probe> {
         let (before, probe) = self.probes.suspected.get(&node)?;
-        let current = self.records.state(node)?;
-        ((current.server, current.beat) == (before.server, before.beat)).then_some(*probe)
+        self.records.is_still_at(before).then_some(*probe)
     }
 
     /// Whether the session with a node has ended, and the node has not proved alive since.

@@ -8,6 +8,7 @@ use core::hash::Hasher;
 use core::ops::Bound::{Excluded, Included, Unbounded};
 
 use super::messages::{expiry_entry, is_gossip_name, values_name};
+use super::notice::Notice;
 use super::{Place, RecordChange, RecordPart, RecordState, ServerRun};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessId, ProcessName, Serial};
@@ -34,6 +35,7 @@ pub(super) struct Records {
     by_node: OrderedMap<NodeId, Record>,
     /// The current members, each with the version at which it joined.
     joined: OrderedMap<(Place, ProcessId), u64>,
+    has_old_heartbeats: bool,
 }
 
 /// The record of one node.
@@ -331,7 +333,7 @@ impl Records {
                 record.heartbeat_at = now;
             }
             record.is_unconfirmed = false;
-            record.has_left |= is_farewell(lost);
+            record.has_left |= Notice::from_wire(*lost).is_farewell();
         }
         left
     }
@@ -343,7 +345,7 @@ impl Records {
         (record.is_dead && is_higher).then_some(record.heartbeat_at)
     }
 
-    /// Makes later notices of this node's death [`unconfirmed`], so that their receivers verify it.
+    /// Makes later notices of this node's death unconfirmed, so that their receivers verify it.
     pub(super) fn mark_unconfirmed(&mut self, node: NodeId) {
         if let Some(record) = self.by_node.get_mut(&node) {
             record.is_unconfirmed = true;
@@ -368,7 +370,7 @@ impl Records {
         recent.filter(|it| with_unconfirmed || !it.is_unconfirmed).map(|it| it.state).collect()
     }
 
-    /// Makes the death of the server in this state a [farewell], unless it proves to be alive.
+    /// Makes the death of the server in this state a [farewell](Notice::Farewell), unless it proves to be alive.
     pub(super) fn mark_left(&mut self, state: &RecordState) {
         if let Some(record) = self.by_node.get_mut(&state.node) {
             record.has_left |=
@@ -386,9 +388,9 @@ impl Records {
     }
 
     /// The notice of a node's death at this state.
-    pub(super) fn notice(&self, state: RecordState) -> RecordState {
+    pub(super) fn notice(&self, state: RecordState) -> Notice {
         let has_left = self.by_node.get(&state.node).is_some_and(|record| record.has_left);
-        if has_left { farewell(state) } else { state }
+        if has_left { Notice::Farewell(state) } else { Notice::from_wire(state) }
     }
 
     /// Whether a group server that has just lost a membership has given it up itself.
@@ -407,11 +409,11 @@ impl Records {
     }
 
     /// The dead nodes in another server's list, except those for which it has a higher heartbeat.
-    pub(super) fn dead_among(&self, theirs: &[RecordState]) -> Vec<RecordState> {
+    pub(super) fn dead_among(&self, theirs: &[RecordState]) -> Vec<Notice> {
         let lost = theirs.iter().filter_map(|known| {
             let record = self.by_node.get(&known.node).filter(|record| record.is_dead)?;
             let notice = if record.is_unconfirmed {
-                unconfirmed(record.state)
+                Notice::Unwitnessed(record.state)
             } else {
                 self.notice(record.state)
             };
@@ -454,6 +456,12 @@ impl Records {
     /// Like [`Records::state`], unless the heartbeat has grown at or after this time.
     pub(super) fn state_from_before(&self, node: NodeId, at: Instant) -> Option<RecordState> {
         self.by_node.get(&node).filter(|it| !it.is_dead && it.heartbeat_at < at).map(|it| it.state)
+    }
+
+    /// Whether a node is not declared dead, and its heartbeat is still the one in this state.
+    pub(super) fn is_still_at(&self, earlier: &RecordState) -> bool {
+        let state = self.state(earlier.node);
+        state.is_some_and(|state| (state.server, state.beat) == (earlier.server, earlier.beat))
     }
 
     /// Takes the heartbeat from a challenge, which is no sign of life. Gossip with that heartbeat
@@ -560,6 +568,12 @@ impl Records {
     pub(super) fn vouch_for_all(&mut self, now: Instant) {
         let live = self.by_node.values_mut().filter(|record| !record.is_dead);
         live.for_each(|record| record.heartbeat_at = now);
+        self.has_old_heartbeats = true;
+    }
+
+    /// Whether another server has ever vouched for the records, so that their heartbeats may be old.
+    pub(super) const fn has_old_heartbeats(&self) -> bool {
+        self.has_old_heartbeats
     }
 
     /// The live successors of a node on the ring of node identifiers.
@@ -645,26 +659,6 @@ impl Records {
         here.extend(there);
         here
     }
-}
-
-/// A death notice that only raises a suspicion. Heartbeats begin at one, so no release believes it.
-pub(super) const fn unconfirmed(state: RecordState) -> RecordState {
-    RecordState { beat: 0, ..state }
-}
-
-/// An unconfirmed notice that has no witness either. Like any notice from a tombstone, it has no version.
-pub(super) const fn unwitnessed(state: RecordState) -> RecordState {
-    RecordState { version: 0, ..unconfirmed(state) }
-}
-
-/// A death notice that says that the node has stopped or left on purpose. Earlier releases ignore the
-/// version in a notice about another node.
-pub(super) const fn farewell(state: RecordState) -> RecordState {
-    RecordState { version: u64::MAX, ..state }
-}
-
-pub(super) const fn is_farewell(notice: &RecordState) -> bool {
-    notice.version == u64::MAX
 }
 
 /// Whether `state` has neither a newer server nor a higher heartbeat than `than`.

@@ -171,7 +171,7 @@ impl GroupServer {
     pub(super) fn lag_report(&self) -> Option<Report> {
         let mut stuck = self.gaps.by_node.iter().filter(|(_, gap)| gap.is_overdue);
         let (&first, _) = stuck.next()?;
-        let name = self.discovery.member(first).map(|member| member.spec.name().to_string());
+        let name = self.topology.member(first).map(|member| member.spec.name().to_string());
         let node = name.unwrap_or_else(|| first.to_string());
         Some(Report::DirectoryBehind { node, others: stuck.count() })
     }
@@ -196,7 +196,7 @@ impl GroupServer {
             return by_responder;
         }
 
-        let has_peer_without_gossip = !self.connected.keys().all(can_gossip);
+        let has_peer_without_gossip = !self.topology.peers.keys().all(can_gossip);
         let neighbor = next_in_turn(me, self.gaps.asked, self.neighbors(now).filter(can_gossip));
 
         for node in due {
@@ -204,7 +204,7 @@ impl GroupServer {
                 continue;
             };
             let can_others_serve = lacks_changes || self.records.can_gossip(node);
-            let connected_owner = self.is_settled(now, node).then_some(node);
+            let connected_owner = self.topology.is_settled(now, node).then_some(node);
             let is_neighbors_turn =
                 neighbor.is_some() && attempts > MAX_ATTEMPTS_ALONE && attempts % 2 == 1;
             let best_peer = self.best_peer(now, node).filter(|_| !is_neighbors_turn);
@@ -238,7 +238,7 @@ impl GroupServer {
     /// The connected server that is about to begin a snapshot of a node's record, or else that node itself.
     fn best_peer(&self, now: Instant, node: NodeId) -> Option<NodeId> {
         let withheld_by = self.gaps.by_node.get(&node).and_then(|gap| gap.withheld_by);
-        withheld_by.into_iter().chain([node]).find(|peer| self.is_settled(now, *peer))
+        withheld_by.into_iter().chain([node]).find(|peer| self.topology.is_settled(now, *peer))
     }
 
     /// Counts an attempt to repair a node's replica. Returns whether changes are missing, the

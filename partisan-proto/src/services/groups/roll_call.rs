@@ -5,7 +5,7 @@
 //! For a few seconds, each names itself and its peers as *present*, and passes on the names that it hears, in
 //! batches. That costs four bytes per node and link, whereas a challenge costs two broadcasts.
 //!
-//! A roll call declares nobody dead. An absent node is only [suspected](super::suspicion), and can refute that.
+//! A roll call declares nobody dead. An absent node is only [suspected](super::detector), and can refute that.
 //!
 //! - Each message says how many ticks are left, so calls that overlap merge, and every call ends.
 //! - Bulk data can delay both a name and a refutation by any time. So each server probes its partners, and one
@@ -23,10 +23,10 @@
 
 use alloc::vec::Vec;
 
+use super::detector::Input;
 use super::exchange::{next_in_turn, rank};
 use super::messages::{MemberMessage, is_gossip_name};
 use super::records::{Change, MAX_RECORDS};
-use super::suspicion::Cause;
 use super::{GROUP_SERVER, GroupCall, GroupServer};
 use crate::interface::Server;
 use crate::node::built_in::{BROADCAST_TREE, TreePart};
@@ -391,47 +391,48 @@ impl GroupServer {
     /// The nodes that a roll call has to find. The client of a star leaves them to its hubs.
     pub(super) fn nodes_to_call(&self, cx: &ActorContext<'_>) -> Vec<NodeId> {
         let me = cx.me().node;
-        if !self.is_hub(me) && self.connected.keys().any(|node| self.is_hub(*node)) {
+        if !self.is_hub(me) && self.topology.peers.keys().any(|node| self.is_hub(*node)) {
             return Vec::new();
         }
         let nodes = self.records.states().map(|state| state.node);
-        nodes.filter(|node| *node != me && !self.connected.contains_key(node)).collect()
+        nodes.filter(|node| *node != me && !self.topology.is_connected(*node)).collect()
     }
 
     /// Sends the next messages of the roll call, and at its end suspects the absent nodes.
     pub(super) fn continue_roll_call(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me().node;
-        if self.connected.is_empty() {
+        if self.topology.is_isolated() {
             return self.roll_call.postpone();
         }
 
         // A session may count as settled on one side only. Without an answer, that side's call would be void.
         let is_ready = |node: &NodeId| {
-            self.is_settled(cx.now(), *node) || self.roll_call.has_names_from(*node)
+            self.topology.is_settled(cx.now(), *node) || self.roll_call.has_names_from(*node)
         };
-        let mut peers = Vec::from_iter(self.connected.keys().copied().filter(is_ready));
+        let mut peers = Vec::from_iter(self.topology.peers.keys().copied().filter(is_ready));
         let mut partners = Vec::from_iter(self.connected_servers().filter(is_ready));
         if self.is_hub(me) {
             partners.retain(|node| self.digests.servers.contains(node));
-        } else if !self.is_partial {
+        } else if !self.topology.is_partial {
             let next = next_in_turn(me, self.compared, partners.iter().copied());
             partners = self.roll_call.partners_in_mesh(partners, next);
             peers.clone_from(&partners);
         }
 
         self.roll_call.probe(cx.now(), me, &partners, |partner| send_probe(cx, partner));
-        let is_useful = self.roll_call.needs_neighbors(self.is_hub(me) || self.has_neighbor_churn);
+        let is_useful =
+            self.roll_call.needs_neighbors(self.is_hub(me) || self.topology.has_neighbor_churn);
         self.roll_call.expect_names(&peers, |peer| is_useful.then(|| request_neighbors(cx, peer)));
-        if self.is_partial && !self.has_neighbor_churn && !self.is_hub(me) {
+        if self.topology.is_partial && !self.topology.has_neighbor_churn && !self.is_hub(me) {
             self.roll_call.require_own_names(&partners);
         }
-        let witnessed = self.connected.keys().copied().chain([me]);
+        let witnessed = self.topology.peers.keys().copied().chain([me]);
         for (partner, message) in self.roll_call.tick(witnessed, &partners) {
             Self::send(cx, partner, message.write());
         }
 
         for node in self.roll_call.finish(cx.now()) {
-            self.suspect_indirectly(cx, node, Cause::NoWitness, Duration::ZERO);
+            self.detect(cx, Input::Absent(node));
         }
     }
 }

@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 
 use super::catch_up::CatchUp;
 use super::choosing::WaitingChoices;
+use super::detector::{Detector, Input};
 use super::digests::Digests;
 use super::directory::{Enlisted, read_enlistment};
 use super::discovery::Discovery;
@@ -22,14 +23,15 @@ use super::lost_peers::LostPeers;
 use super::messages::{
     GroupDigest, MemberMessage, NodeValues, forwarder_name, gossip_name, offers_name,
 };
+use super::notice::Notice;
 use super::probes::Probes;
 use super::reading::Sizes;
-use super::records::{Change, MAX_CHANGES, Records, farewell};
+use super::records::{Change, MAX_CHANGES, Records};
 use super::repair::Gaps;
 use super::roll_call::{self, RollCall};
 use super::roster::{ROSTER_GROUP, Roster};
 use super::sending::{Forwarders, offer_to_all};
-use super::suspicion::Suspicions;
+use super::topology::Topology;
 use super::transfers::Transfers;
 use super::values::{Member, Values};
 use super::watchers::Watchers;
@@ -71,8 +73,7 @@ pub struct GroupServer {
     /// The number of entries that processes of this node have in groups.
     entries: usize,
     pub(super) watchers: Watchers,
-    /// The peers, each with the time by which the lanes of its session should be open.
-    pub(super) connected: OrderedMap<NodeId, Instant>,
+    pub(super) topology: Topology,
     /// The version of the last local change that was broadcast.
     pub(super) broadcast_version: u64,
     /// The version of the last local value that was broadcast.
@@ -85,12 +86,8 @@ pub struct GroupServer {
     pub(super) probes: Probes,
     pub(super) discovery: Discovery,
     pub(super) digests: Digests,
-    pub(super) suspicions: Suspicions,
+    pub(super) detector: Detector,
     pub(super) roll_call: RollCall,
-    /// Whether the membership manager routinely replaces healthy neighbors.
-    pub(super) has_neighbor_churn: bool,
-    /// Whether the overlay is not a full mesh.
-    pub(super) is_partial: bool,
     pub(super) gaps: Gaps,
     pub(super) transfers: Transfers,
     pub(super) lost_peers: LostPeers,
@@ -273,7 +270,7 @@ impl GroupServer {
             }
             MemberMessage::AskDigest(client) => self.on_ask_digest(cx, client),
             MemberMessage::Digest { state, digest } => self.on_digest(cx, state, digest),
-            MemberMessage::Challenge(state) => self.on_challenge(cx, &state),
+            MemberMessage::Challenge(state) => self.detect(cx, Input::Challenge(state)),
             MemberMessage::Search { state, responders } => self.on_search(cx, &state, responders),
             MemberMessage::Present { ticks_left, names } => {
                 if self.roll_call.can_join(ticks_left) {
@@ -563,7 +560,7 @@ impl GroupServer {
         self.roll_call.take_expired().into_iter().for_each(|request| cx.abandon(request));
         if self.roll_call.is_open() {
             self.schedule(cx, roll_call::TICK, Task::ContinueRollCall);
-        } else if self.roll_call.is_due() && !self.connected.is_empty() {
+        } else if self.roll_call.is_due() && !self.topology.is_isolated() {
             self.schedule(cx, roll_call::START_DELAY, Task::BeginRollCall);
         }
     }
@@ -670,8 +667,8 @@ impl GenServer for GroupServer {
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
         self.forwarders.end_all(cx);
         if let Some(state) = self.records.state(cx.me().node) {
-            let notice = if self.roster.is_some() { farewell(state) } else { state };
-            self.broadcast(cx, &GroupNews::Lost(notice), Dissemination::Usual);
+            let kind = if self.roster.is_some() { Notice::Farewell } else { Notice::Witnessed };
+            self.broadcast(cx, &kind(state).to_news(), Dissemination::Usual);
         }
     }
 
@@ -700,7 +697,7 @@ impl GenServer for GroupServer {
                 if let Some(catch_up) = &mut self.catch_up {
                     catch_up.on_members(members.len());
                 }
-                self.discovery.members = members;
+                self.topology.members = members;
                 self.on_members_for_roster(cx);
                 cx.await_members(Some(version));
             }

@@ -2,10 +2,10 @@
 //!
 //! It has no protocol or failure detector of its own. Each such node's group server joins a hidden
 //! group, with the node's name, addresses and tags as its presence value. So servers of all releases
-//! since 0.1.3 replicate the entries, and [suspicion](super::suspicion) removes those of dead nodes.
+//! since 0.1.3 replicate the entries, and the [detector](super::detector) removes those of dead nodes.
 //!
 //! A node has *left* if its server has left that group, which it does before the node leaves its
-//! cluster, or if the notice of its death is a [farewell](super::records::farewell). Otherwise it has
+//! cluster, or if the notice of its death is a [farewell](super::notice::Notice::Farewell). Otherwise it has
 //! *failed*. After a quick restart, the new run's record can overtake that farewell, so the old entry
 //! then stays for as long as a suspicion lasts.
 //!
@@ -29,9 +29,9 @@ use serde::{Deserialize, Serialize};
 
 use self::list::{Departure, List, Listed};
 use super::catch_up::catch_up_timeout;
+use super::detector::suspicion_timeout;
 use super::exchange::{BATCH_DELAY, Task};
 use super::records::{Change, DEPARTED_TTL, MAX_RECORDS, Records, is_no_fresher};
-use super::suspicion::suspicion_timeout;
 use super::values::Values;
 use super::{GroupServer, MAX_WAITING, Place, RecordState};
 use crate::interface::Server;
@@ -269,7 +269,7 @@ impl GroupServer {
     /// Takes this node's name and addresses from a new list of members.
     pub(super) fn on_members_for_roster(&mut self, cx: &mut ActorContext<'_>) {
         let Some(roster) = &mut self.roster else { return };
-        let mut members = self.discovery.members.iter();
+        let mut members = self.topology.members.iter();
         let Some(member) = members.find(|it| it.spec.id() == cx.me().node) else { return };
         if roster.member.replace(member.clone()).is_none() {
             self.publish_entry(cx);
@@ -298,13 +298,13 @@ impl GroupServer {
     /// nothing, since it may have been the last. So that node counts as departed until its next heartbeat, and the
     /// next roll call checks it.
     pub(super) fn on_departed(&mut self, cx: &ActorContext<'_>, mut states: Vec<RecordState>) {
-        let reconnected_at = self.suspicions.reconnected_at();
+        let reconnected_at = self.detector.reconnected_at;
         for departed in &mut states {
             if let Some(own) = self.records.state_from_before(departed.node, reconnected_at)
                 && own.server == departed.server
                 && own.beat > departed.beat
                 && own.node != cx.me().node
-                && !self.connected.contains_key(&own.node)
+                && !self.topology.is_connected(own.node)
             {
                 departed.beat = own.beat;
                 self.roll_call.on_revival(cx.now());
@@ -331,7 +331,7 @@ impl GroupServer {
 
         if self.records.state(node).is_some() {
             roster.restarted.insert(node);
-            self.schedule(cx, suspicion_timeout(cx), Task::ListRestart(node));
+            self.schedule(cx, suspicion_timeout(cx.rtt()), Task::ListRestart(node));
         } else {
             roster.changed.insert(node, Departure::Failed);
         }
@@ -401,7 +401,7 @@ impl GroupServer {
     /// Answers the first reads if there is nothing to wait for, and otherwise starts their timeout.
     fn resume_roster_reads(&mut self, cx: &mut ActorContext<'_>) {
         let Some(roster) = self.roster.as_ref().filter(|it| it.has_waiting_reads()) else { return };
-        let is_alone = self.connected.is_empty();
+        let is_alone = self.topology.is_isolated();
         let lacks_own_entry = roster.list.get(cx.me().node).is_none();
         if lacks_own_entry || (roster.is_seeking && is_alone) || self.is_fetching() {
             return self.schedule(cx, catch_up_timeout(cx), Task::EndRosterWait);

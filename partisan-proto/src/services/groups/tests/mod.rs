@@ -13,6 +13,7 @@ use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::notice::Notice;
 use super::records::{Change, MAX_CHANGES, Outcome, Records};
 use super::transfers::Transfers;
 use super::*;
@@ -114,7 +115,10 @@ fn a_lost_node_returns_only_with_a_newer_heartbeat() {
     assert_eq!(other.mark_dead(at(1), &lost), [change("a", process(1, 7), false)]);
     catch_up(at(1), &third, &mut other);
     assert_eq!(other.processes(me, name("a")), [], "the third node knows no more");
-    assert_eq!(other.dead_among(&known(&third)), [RecordState { version: 0, ..lost }]);
+    assert_eq!(
+        other.dead_among(&known(&third)),
+        [Notice::Tombstone(RecordState { version: 0, ..lost })]
+    );
 
     one.raise_heartbeat(at(2), me);
     catch_up(at(2), &one, &mut other);
@@ -340,21 +344,6 @@ fn servers_begin_their_comparisons_at_different_nodes_and_leave_none_out() {
     let next = |last: &NodeId| exchange::next_in_turn(NodeId::from_u64(7), Some(*last), nodes());
     let round: BTreeSet<_> = core::iter::successors(firsts[0], next).take(100).collect();
     assert_eq!(round.len(), 100);
-}
-
-#[test]
-fn few_servers_get_the_earliest_time_slot_however_many_detect_a_failure() {
-    for peers in [5, 30, 1_000] {
-        let node = |number: u64| NodeId::from_u64(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let firsts = (0..20).map(|dead| {
-            let time_slot =
-                |me| suspicion::time_slot(exchange::rank(node(100 + me), node(dead)), peers);
-            let turns: Vec<_> = (0..peers as u64).map(time_slot).collect();
-            turns.iter().filter(|time_slot| Some(*time_slot) == turns.iter().min()).count()
-        });
-        // Over 20 failures, on average at most 1.5 servers share the earliest slot.
-        assert!(firsts.sum::<usize>() <= 30, "{peers}");
-    }
 }
 
 #[test]

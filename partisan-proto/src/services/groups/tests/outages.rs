@@ -1,7 +1,7 @@
 //! Roll calls, and the verdicts of a node that was cut off.
 
 use super::super::messages::{MemberMessage, gossip_name};
-use super::super::records::{MAX_RECORDS, farewell, unconfirmed};
+use super::super::records::MAX_RECORDS;
 use super::super::roll_call::RollCall;
 use super::*;
 use crate::node::built_in::TreePart;
@@ -166,10 +166,11 @@ fn verdicts_from_an_isolation_are_unconfirmed_but_farewells_and_earlier_ones_are
     let states @ [early, late, left] = [2, 3, 4].map(|it| known(&records(it))[0]);
     own.mark_dead(at(0), &early);
     own.mark_dead(at(20), &late);
-    own.mark_dead(at(20), &farewell(left));
+    own.mark_dead(at(20), &Notice::Farewell(left).to_wire());
 
     own.mark_recent_unconfirmed(at(30), Duration::from_secs(15));
-    assert_eq!(own.dead_among(&states), [early, unconfirmed(late), farewell(left)]);
+    let notices = [Notice::Tombstone(early), Notice::Unwitnessed(late), Notice::Farewell(left)];
+    assert_eq!(own.dead_among(&states), notices);
     assert_eq!(own.recently_departed(at(250), true), [late, left]);
     assert_eq!(own.recently_departed(at(250), false), [left]);
 }
@@ -180,12 +181,12 @@ fn a_verdict_that_a_challenge_extends_becomes_unconfirmed() {
     let lost = known(&records(2))[0];
     own.mark_dead(at(0), &lost);
     own.adopt_heartbeat(&lost);
-    assert_eq!(own.dead_among(&[lost]), [lost]);
+    assert_eq!(own.dead_among(&[lost]), [Notice::Tombstone(lost)]);
 
     let later = RecordState { beat: 2, ..lost };
     own.adopt_heartbeat(&later);
     own.apply(at(1), RecordPart::empty(later));
-    assert_eq!(own.dead_among(&[later]), [unconfirmed(later)]);
+    assert_eq!(own.dead_among(&[later]), [Notice::Unwitnessed(later)]);
 }
 
 #[test]

@@ -1,8 +1,6 @@
 //! When a server declares a suspect dead, if the servers know different last heartbeats.
 
 use super::super::messages::{MemberMessage, gossip_name, hub_name};
-use super::super::records::unwitnessed;
-use super::super::suspicion::Suspicions;
 use super::*;
 use crate::interface::{Dissemination, ProcessAct, ReachNews, Signal};
 use crate::processes::Input;
@@ -60,7 +58,7 @@ fn time_to_verdict(server: &mut Server) -> u128 {
 /// Like [`time_to_verdict`], from a higher heartbeat that `tell` brings this long into a suspicion without a witness.
 fn time_after(seconds: u64, tell: impl Fn(&mut Server, RecordState)) -> u128 {
     let (mut server, state) = start();
-    server.message(GroupNews::Lost(unwitnessed(state)).write());
+    server.message(Notice::Unwitnessed(state).to_news().write());
     server.run();
     server.advance(Duration::from_secs(seconds));
     tell(&mut server, RecordState { beat: state.beat + 1, ..state });
@@ -227,15 +225,6 @@ fn the_answer_to_a_challenge_is_flooded_only_soon_after_a_silence() {
 }
 
 #[test]
-fn a_dropped_neighbor_may_have_had_the_heartbeat_of_an_earlier_silence() {
-    for is_member in [true, false] {
-        let mut suspicions = Suspicions::default();
-        let is_due = [0, 0, 2].map(|it| suspicions.on_silence(at(it), is_member));
-        assert_eq!(is_due, [true, false, !is_member]);
-    }
-}
-
-#[test]
 fn a_roll_call_abandons_its_unanswered_requests() {
     let (mut server, _) = start();
     connect(&mut server, SUSPECT);
@@ -263,8 +252,12 @@ fn a_server_that_has_just_joined_confirms_no_outdated_verdict() {
         server.advance(Duration::from_secs(1));
         server.message(GroupNews::Lost(RecordState { beat: state.beat - 1, ..state }).write());
         server.advance(Duration::from_secs(3));
-        let verdict =
-            GroupNews::Lost(if is_confirmed { state } else { unwitnessed(state) }).write();
+        let verdict = GroupNews::Lost(if is_confirmed {
+            state
+        } else {
+            Notice::Unwitnessed(state).to_wire()
+        })
+        .write();
         assert!(
             server
                 .take_effects()
@@ -277,8 +270,11 @@ fn a_server_that_has_just_joined_confirms_no_outdated_verdict() {
             GroupNews::Compare { from, known: vec![state], all: false, mutual: false }.write(),
         );
         server.run();
-        let notice =
-            if is_confirmed { RecordState { version: 0, ..state } } else { unwitnessed(state) };
+        let notice = if is_confirmed {
+            RecordState { version: 0, ..state }
+        } else {
+            Notice::Unwitnessed(state).to_wire()
+        };
         assert!(sent(&mut server).any(|it| it == GroupNews::Lost(notice).write()));
     }
 }
@@ -295,7 +291,7 @@ fn the_client_of_one_hub_waits_for_repairs_only_after_an_outage() {
         server.signal(Signal::Reach(ReachNews::NoMesh));
         gossip(&mut server, hub.since(process.node, 0).unwrap());
 
-        server.message(GroupNews::Lost(unwitnessed(state)).write());
+        server.message(Notice::Unwitnessed(state).to_news().write());
         time_to_verdict(&mut server)
     });
     assert_eq!(after_outage - usual, 3_000);
