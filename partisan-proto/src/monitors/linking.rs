@@ -1,65 +1,50 @@
 //! Sets, removes and breaks links, from either end.
 
-use super::{Monitors, Output, Turn};
+use super::{Output, Turn};
 use crate::interface::Lane;
 use crate::types::planted::Bug;
 use crate::types::{ExitReason, ProcessId, Serial};
 use crate::wire::{ProcessAt, ProcessMessage, TargetAt};
 
-impl Monitors {
+impl Turn<'_> {
     /// Links a local process to another, or gives it an exit signal that says why not.
-    pub(super) fn link(&mut self, turn: &mut Turn<'_>, process: Serial, other: ProcessId) {
+    pub(super) fn link(&mut self, process: Serial, other: ProcessId) {
         if other != self.id(process)
-            && self.is_running(turn, process)
-            && let Err(reason) = self.try_link(turn, process, other)
+            && self.is_running(process)
+            && let Err(reason) = self.try_link(process, other)
         {
             self.links.remove(process, other);
-            turn.exit(process, other, reason);
+            self.exit(process, other, reason);
         }
     }
 
-    fn try_link(
-        &mut self,
-        turn: &mut Turn<'_>,
-        process: Serial,
-        other: ProcessId,
-    ) -> Result<(), ExitReason> {
+    fn try_link(&mut self, process: Serial, other: ProcessId) -> Result<(), ExitReason> {
         let me = self.id(process);
         let to = ProcessAt::of(other);
         if other.node == self.node {
-            turn.host.find(&TargetAt::Process(to)).ok_or(ExitReason::NoProcess)?;
-            self.add_end(turn, process, other)?;
-            return self.add_end(turn, other.serial, me);
+            self.host.find(&TargetAt::Process(to)).ok_or(ExitReason::NoProcess)?;
+            self.add_end(process, other)?;
+            return self.add_end(other.serial, me);
         }
 
         // The other node adds its end when the message arrives.
-        self.add_end(turn, process, other)?;
+        self.add_end(process, other)?;
         let link = ProcessMessage::Link { from: ProcessAt::of(me), to };
-        let is_sent = turn.try_send(process, other.node, Lane::default(), link);
+        let is_sent = self.try_send(process, other.node, Lane::default(), link);
         if is_sent { Ok(()) } else { Err(ExitReason::NoConnection) }
     }
 
     /// Adds the local end of a link, within `max_links`.
-    fn add_end(
-        &mut self,
-        turn: &mut Turn<'_>,
-        process: Serial,
-        other: ProcessId,
-    ) -> Result<(), ExitReason> {
-        if self.links.add(process, other, turn.host.config().processes.max_links) {
+    fn add_end(&mut self, process: Serial, other: ProcessId) -> Result<(), ExitReason> {
+        if self.links.add(process, other, self.host.config().processes.max_links) {
             return Ok(());
         }
-        turn.outputs.push(Output::TooManyLinks);
+        self.outputs.push(Output::TooManyLinks);
         Err(ExitReason::SystemLimit)
     }
 
     /// Removes a link of a local process. Returns whether there was one.
-    pub(super) fn unlink(
-        &mut self,
-        turn: &mut Turn<'_>,
-        process: Serial,
-        other: ProcessId,
-    ) -> bool {
+    pub(super) fn unlink(&mut self, process: Serial, other: ProcessId) -> bool {
         if !self.links.remove(process, other) {
             return false;
         }
@@ -68,72 +53,59 @@ impl Monitors {
         let unlink = ProcessMessage::Unlink { from: ProcessAt::of(me), to: ProcessAt::of(other) };
         if other.node == self.node {
             self.links.remove(other.serial, me);
-        } else if turn.try_send(process, other.node, Lane::default(), unlink) {
+        } else if self.try_send(process, other.node, Lane::default(), unlink) {
             self.links.unlink_sent(process, other);
         }
         true
     }
 
     /// Breaks the links of a process that has exited.
-    pub(super) fn end_links_of(
-        &mut self,
-        turn: &mut Turn<'_>,
-        process: Serial,
-        reason: &ExitReason,
-    ) {
+    pub(super) fn end_links_of(&mut self, process: Serial, reason: &ExitReason) {
         let me = self.id(process);
         for other in self.links.take_all(process) {
             if other.node != self.node {
-                turn.send_exit(ProcessAt::of(me), other, reason.clone());
+                self.send_exit(ProcessAt::of(me), other, reason.clone());
             } else if self.links.remove(other.serial, me) {
-                turn.exit(other.serial, me, reason.clone());
+                self.exit(other.serial, me, reason.clone());
             }
         }
     }
 
     /// Handles the request of a peer's process to link itself to a local process.
-    pub(super) fn on_link(&mut self, turn: &mut Turn<'_>, other: ProcessId, to: ProcessAt) {
-        let Some(process) = turn.host.find(&TargetAt::Process(to)) else {
-            return turn.send_exit(to, other, ExitReason::NoProcess);
+    pub(super) fn on_link(&mut self, other: ProcessId, to: ProcessAt) {
+        let Some(process) = self.host.find(&TargetAt::Process(to)) else {
+            return self.send_exit(to, other, ExitReason::NoProcess);
         };
         // Race: the peer sent this `Link` before it received our `Unlink`. Both ends stay unlinked.
         if self.links.is_unlinking(process, other) && !Bug::AcceptsCrossedLink.is_planted() {
             return;
         }
-        if let Err(reason) = self.add_end(turn, process, other) {
-            turn.send_exit(to, other, reason);
+        if let Err(reason) = self.add_end(process, other) {
+            self.send_exit(to, other, reason);
         }
     }
 
     /// Handles the request of a peer's process to remove its link to a local process.
-    pub(super) fn on_unlink(&mut self, turn: &mut Turn<'_>, other: ProcessId, to: ProcessAt) {
+    pub(super) fn on_unlink(&mut self, other: ProcessId, to: ProcessAt) {
         if to.birth == self.birth {
             self.links.remove(to.serial, other);
         }
         // The acknowledgment uses the lane of links, so that it cannot overtake earlier exit signals.
         let answer = ProcessMessage::Unlinked { from: to, to: ProcessAt::of(other) };
-        turn.send(other.node, Lane::default(), answer);
+        self.send(other.node, Lane::default(), answer);
     }
 
     /// Handles the exit signal of a link to a peer's process.
-    pub(super) fn on_exit(
-        &mut self,
-        turn: &mut Turn<'_>,
-        other: ProcessId,
-        to: &TargetAt,
-        reason: ExitReason,
-    ) {
+    pub(super) fn on_exit(&mut self, other: ProcessId, to: &TargetAt, reason: ExitReason) {
         // Race: the local process may have unlinked while this signal was in flight.
-        if let Some(process) = turn.host.find(to)
+        if let Some(process) = self.host.find(to)
             && !self.links.is_unlinking(process, other)
             && self.links.remove(process, other)
         {
-            turn.exit(process, other, reason);
+            self.exit(process, other, reason);
         }
     }
-}
 
-impl Turn<'_> {
     /// Sends the exit signal of a link to a peer's process.
     fn send_exit(&mut self, from: ProcessAt, other: ProcessId, reason: ExitReason) {
         let to = TargetAt::Process(ProcessAt::of(other));

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use super::Counts;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Incarnation, NodeId, ProcessId, Serial};
 
@@ -17,7 +18,8 @@ pub(crate) struct Links {
     by_other: OrderedSet<(ProcessId, Serial)>,
     /// How many `Unlink` messages for each pair the peer has not acknowledged yet.
     unlinking: OrderedMap<(Serial, ProcessId), u32>,
-    counts: OrderedMap<NodeId, usize>,
+    /// How many links there are to the processes of each node.
+    pub(crate) counts: Counts,
 }
 
 impl Links {
@@ -26,10 +28,10 @@ impl Links {
         if self.pairs.contains(&(local, other)) {
             return true;
         }
-        if self.count(other.node) >= limit {
+        if self.counts.of(other.node) >= limit {
             return false;
         }
-        *self.counts.entry(other.node).or_default() += 1;
+        self.counts.increment(other.node);
         self.pairs.insert((local, other));
         self.by_other.insert((other, local));
         true
@@ -45,12 +47,7 @@ impl Links {
             return false;
         }
         self.by_other.remove(&(other, local));
-        if let Some(count) = self.counts.get_mut(&other.node) {
-            *count -= 1;
-            if *count == 0 {
-                self.counts.remove(&other.node);
-            }
-        }
+        self.counts.decrement(other.node);
         true
     }
 
@@ -103,15 +100,9 @@ impl Links {
         pairs
     }
 
-    /// How many links there are to processes on a node.
-    pub(crate) fn count(&self, node: NodeId) -> usize {
-        self.counts.get(&node).copied().unwrap_or(0)
-    }
-
     /// Whether there is a link to a process on a node, or an unacknowledged unlink.
     pub(super) fn has_node(&self, node: NodeId) -> bool {
-        self.counts.contains_key(&node)
-            || self.unlinking.keys().any(|(_, other)| other.node == node)
+        self.counts.of(node) > 0 || self.unlinking.keys().any(|(_, other)| other.node == node)
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -52,12 +52,14 @@
 //! or `Link` that cannot be set is answered with `Down` or `Exit`. On both nodes, the state lasts no
 //! longer than the session between them.
 
+mod counts;
 mod interface;
 mod linking;
 mod links;
 mod monitoring;
 #[cfg(test)]
 mod tests;
+mod turn;
 mod watchers;
 mod watches;
 
@@ -65,13 +67,13 @@ pub use interface::{Host, Input, Output};
 
 use alloc::vec::Vec;
 
+pub(crate) use self::counts::Counts;
 use self::links::Links;
+use self::turn::Turn;
 use self::watchers::Watchers;
 pub(crate) use self::watchers::{Watcher, watchers_of};
 use self::watches::{Watched, Watches};
-use crate::interface::Lane;
-use crate::types::{ChannelId, CloseReason, ExitReason, Incarnation, NodeId, ProcessId, Serial};
-use crate::wire::{ProcessAt, ProcessMessage, TargetAt};
+use crate::types::{Incarnation, NodeId, ProcessId, Serial};
 
 /// The monitors and links of one node: those that its processes have set, and those on them.
 ///
@@ -92,15 +94,9 @@ use crate::wire::{ProcessAt, ProcessMessage, TargetAt};
 pub struct Monitors {
     node: NodeId,
     birth: Incarnation,
-    watches: Watches,
-    watchers: Watchers,
-    links: Links,
-}
-
-/// The arguments that accompany an input.
-struct Turn<'a> {
-    host: &'a dyn Host,
-    outputs: &'a mut Vec<Output>,
+    pub(crate) watches: Watches,
+    pub(crate) watchers: Watchers,
+    pub(crate) links: Links,
 }
 
 impl Monitors {
@@ -118,34 +114,8 @@ impl Monitors {
 
     /// Handles one input, and appends its outputs.
     pub fn handle(&mut self, input: Input, host: &dyn Host, outputs: &mut Vec<Output>) {
-        let turn = &mut Turn { host, outputs };
-        match input {
-            Input::Monitor { monitor, target, lane, tag } => {
-                self.monitor(turn, monitor, target, lane, tag);
-            }
-            Input::MonitorNode { monitor, node } => self.monitor_node(turn, monitor, node),
-            Input::Demonitor { monitor } => _ = self.cancel(turn, monitor),
-            Input::Link { process, other } => self.link(turn, process, other),
-            Input::Unlink { process, other } => _ = self.unlink(turn, process, other),
-            Input::Exited { process, reason } => {
-                self.end_monitors_of(turn, process, &reason);
-                self.end_links_of(turn, process, &reason);
-            }
-
-            Input::Message { from, message } => self.on_message(turn, from, message),
-            Input::SessionEnded { node, reason } => self.on_session_ended(turn, node, reason),
-            Input::SessionIdle { node } => self.watchers.forget(node),
-            Input::MonitorFailed { monitor } => {
-                if let Some(watched) = self.cancel(turn, monitor) {
-                    turn.fire_disconnected(monitor, watched, None);
-                }
-            }
-            Input::LinkFailed { process, other } => {
-                if self.unlink(turn, process, other) {
-                    turn.exit(process, other, ExitReason::NoConnection);
-                }
-            }
-        }
+        let Self { node, birth, watches, watchers, links } = self;
+        Turn { node: *node, birth: *birth, watches, watchers, links, host, outputs }.handle(input);
     }
 
     /// The processes to which a local process is linked, in ascending order.
@@ -156,86 +126,14 @@ impl Monitors {
     /// Whether a monitor or a link depends on the session with a peer, which is then not idle.
     #[must_use]
     pub fn needs_session(&self, node: NodeId) -> bool {
-        self.watches.has_node(node) || self.watchers.count(node) > 0 || self.links.has_node(node)
+        self.watches.has_node(node)
+            || self.watchers.counts.of(node) > 0
+            || self.links.has_node(node)
     }
 
     /// Whether the machine keeps nothing: no monitor, no link and no unacknowledged unlink.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.watches.len() + self.watchers.len() + self.links.len() == 0
-    }
-
-    /// The monitors that local processes have set.
-    pub(crate) const fn watches(&self) -> &Watches {
-        &self.watches
-    }
-
-    /// The monitors on local processes.
-    pub(crate) const fn watchers(&self) -> &Watchers {
-        &self.watchers
-    }
-
-    pub(crate) const fn links(&self) -> &Links {
-        &self.links
-    }
-
-    fn on_message(&mut self, turn: &mut Turn<'_>, peer: NodeId, message: ProcessMessage) {
-        match message {
-            ProcessMessage::Monitor { monitor, target, channel, key } => {
-                // A channel that this node does not know becomes the default channel, as for
-                // messages.
-                let channels = &turn.host.config().channels;
-                let channel = channel.and_then(|name| channels.id(name.as_str()));
-                let lane = Lane { channel: channel.unwrap_or(ChannelId::DEFAULT), key };
-                self.on_monitor(turn, (peer, monitor), &target, lane);
-            }
-            ProcessMessage::Demonitor { monitor } => self.watchers.remove((peer, monitor)),
-            ProcessMessage::Down { monitor, reason } => self.on_down(turn, peer, monitor, reason),
-
-            ProcessMessage::Link { from, to } => self.on_link(turn, from.on(peer), to),
-            ProcessMessage::Unlink { from, to } => self.on_unlink(turn, from.on(peer), to),
-            ProcessMessage::Unlinked { from, to } => self.links.unlinked(to.serial, from.on(peer)),
-            ProcessMessage::Exit { from, to, reason, linked: true } => {
-                self.on_exit(turn, from.on(peer), &to, reason);
-            }
-            _ => {}
-        }
-    }
-
-    fn on_session_ended(&mut self, turn: &mut Turn<'_>, node: NodeId, reason: Option<CloseReason>) {
-        self.watchers.forget(node);
-        for (monitor, watched) in self.watches.take_node(node) {
-            turn.fire_disconnected(monitor, watched, reason);
-        }
-        for (process, other) in self.links.take_node(node) {
-            turn.exit(process, other, ExitReason::NoConnection);
-        }
-    }
-
-    const fn id(&self, serial: Serial) -> ProcessId {
-        ProcessId { node: self.node, birth: self.birth, serial }
-    }
-
-    fn is_running(&self, turn: &Turn<'_>, process: Serial) -> bool {
-        turn.host.find(&TargetAt::Process(ProcessAt::of(self.id(process)))).is_some()
-    }
-}
-
-impl Turn<'_> {
-    fn send(&mut self, to: NodeId, lane: Lane, message: ProcessMessage) {
-        self.outputs.push(Output::Send { to, lane, message });
-    }
-
-    /// Sends a local process's request. Returns `false` if the host cannot send it.
-    fn try_send(&mut self, from: Serial, to: NodeId, lane: Lane, message: ProcessMessage) -> bool {
-        let can_send = self.host.can_send(from, to, lane, &message);
-        if can_send {
-            self.send(to, lane, message);
-        }
-        can_send
-    }
-
-    fn exit(&mut self, process: Serial, from: ProcessId, reason: ExitReason) {
-        self.outputs.push(Output::Exit { process, from, reason });
     }
 }

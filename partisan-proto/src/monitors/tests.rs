@@ -7,8 +7,9 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::config::Config;
-use crate::interface::Signal;
-use crate::types::{MonitorId, Target};
+use crate::interface::{Lane, Signal};
+use crate::types::{ExitReason, MonitorId, Target};
+use crate::wire::{ProcessAt, ProcessMessage, TargetAt};
 
 const BIRTH: Incarnation = Incarnation(1);
 const PROCESSES: u64 = 3;

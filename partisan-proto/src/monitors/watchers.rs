@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
+use super::Counts;
 use crate::interface::Lane;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{MonitorId, NodeId, Serial};
@@ -17,7 +18,7 @@ pub(crate) struct Watchers {
     monitors: OrderedMap<Watcher, (Serial, Lane, bool)>,
     by_target: OrderedSet<(Serial, Watcher)>,
     /// The number of each node's monitors that count toward the limit.
-    counts: OrderedMap<NodeId, usize>,
+    pub(crate) counts: Counts,
 }
 
 impl Watchers {
@@ -37,10 +38,10 @@ impl Watchers {
 
         if let Some(limit) = limit {
             let (node, _) = watcher;
-            if self.count(node) >= limit {
+            if self.counts.of(node) >= limit {
                 return false;
             }
-            *self.counts.entry(node).or_default() += 1;
+            self.counts.increment(node);
         }
 
         let is_counted = limit.is_some();
@@ -49,61 +50,34 @@ impl Watchers {
         true
     }
 
-    /// The monitors of a node that count toward its limit.
-    pub(crate) fn count(&self, node: NodeId) -> usize {
-        self.counts.get(&node).copied().unwrap_or(0)
-    }
-
-    fn uncount(&mut self, node: NodeId) {
-        if let Some(count) = self.counts.get_mut(&node) {
-            *count -= 1;
-            if *count == 0 {
-                self.counts.remove(&node);
-            }
+    /// Removes a monitor, and returns its lane.
+    pub(super) fn remove(&mut self, watcher @ (node, _): Watcher) -> Option<Lane> {
+        let (target, lane, is_counted) = self.monitors.remove(&watcher)?;
+        self.by_target.remove(&(target, watcher));
+        if is_counted {
+            self.counts.decrement(node);
         }
-    }
-
-    /// Removes a monitor that its watcher has canceled.
-    pub(super) fn remove(&mut self, watcher: Watcher) {
-        if let Some((target, _, is_counted)) = self.monitors.remove(&watcher) {
-            self.by_target.remove(&(target, watcher));
-            if is_counted {
-                self.uncount(watcher.0);
-            }
-        }
+        Some(lane)
     }
 
     /// Removes all monitors on a process that has exited. Returns the watchers to notify.
     pub(super) fn take_target(&mut self, target: Serial) -> Vec<(Watcher, Lane)> {
-        let first = MonitorId { owner: Serial(0), number: 0 };
-        let range = (target, (NodeId::from_u64(0), first))..;
-        let of_target = self.by_target.range(range).take_while(|(serial, _)| *serial == target);
-        let watchers: Vec<Watcher> = of_target.map(|(_, watcher)| *watcher).collect();
-        let mut removed = Vec::with_capacity(watchers.len());
-        for watcher in watchers {
-            self.by_target.remove(&(target, watcher));
-            if let Some((_, lane, is_counted)) = self.monitors.remove(&watcher) {
-                if is_counted {
-                    self.uncount(watcher.0);
-                }
-                removed.push((watcher, lane));
-            }
-        }
-        removed
+        let watchers: Vec<Watcher> = self.on(target).collect();
+        watchers.into_iter().filter_map(|watcher| Some((watcher, self.remove(watcher)?))).collect()
     }
 
     /// Removes all monitors of a node.
     pub(super) fn forget(&mut self, node: NodeId) {
         let monitors = self.monitors.range(watchers_of(node));
         let gone: Vec<Watcher> = monitors.map(|(watcher, _)| *watcher).collect();
-        gone.into_iter().for_each(|watcher| self.remove(watcher));
+        gone.into_iter().for_each(|watcher| _ = self.remove(watcher));
     }
 
-    /// Returns the number of monitors on a process.
-    pub(crate) fn on(&self, target: Serial) -> usize {
-        let first = MonitorId { owner: Serial(0), number: 0 };
-        let range = (target, (NodeId::from_u64(0), first))..;
-        self.by_target.range(range).take_while(|(serial, _)| *serial == target).count()
+    /// The monitors on a process.
+    pub(crate) fn on(&self, target: Serial) -> impl Iterator<Item = Watcher> {
+        let first = (NodeId::from_u64(0), MonitorId { owner: Serial(0), number: 0 });
+        let from_target = self.by_target.range((target, first)..);
+        from_target.map_while(move |(serial, watcher)| (*serial == target).then_some(*watcher))
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -146,7 +146,7 @@ impl Processes {
         }
         // A link between two local processes has both its ends here.
         let limit = cx.config.processes.max_links;
-        if link.is_some() && self.monitors.links().count(cx.me.instance.node) + 2 > limit {
+        if link.is_some() && self.monitors.links.counts.of(cx.me.instance.node) + 2 > limit {
             self.limits.on_reached(cx, Limit::Links);
             return Err(CommandError::TooManyLinks { limit });
         }
@@ -461,7 +461,7 @@ impl Processes {
         match message {
             ProcessMessage::Monitor { .. } => self.on_monitor(cx, transport, peer, message),
             ProcessMessage::Demonitor { monitor } | ProcessMessage::DownSeen { monitor } => {
-                self.notices.remove((peer, monitor));
+                self.notices.take((peer, monitor));
                 let message = ProcessMessage::Demonitor { monitor };
                 self.feed(cx, transport, monitors::Input::Message { from: peer, message });
             }
@@ -533,7 +533,7 @@ impl Processes {
     /// Returns a description of a process.
     pub(crate) fn info(&self, node: NodeId, serial: Serial) -> Option<ProcessInfo> {
         let process = self.registry.running.get(&serial)?;
-        let watches = self.monitors.watches().of(serial);
+        let watches = self.monitors.watches.of(serial);
         let monitors = watches
             .filter_map(|(monitor, watched)| Some((monitor.number, watched.target()?.clone())));
         Some(ProcessInfo {
@@ -542,7 +542,7 @@ impl Processes {
             trap_exit: process.trap_exit,
             links: self.monitors.linked_to(serial).collect(),
             monitors: monitors.collect(),
-            watched_by: self.monitors.watchers().on(serial),
+            watched_by: self.monitors.watchers.on(serial).count(),
             timers: self.timers.of(serial).collect(),
         })
     }
@@ -563,9 +563,9 @@ impl Processes {
         ProcessCounts {
             processes: self.registry.running.len(),
             names: self.registry.names.len(),
-            monitors: self.monitors.watches().len(),
-            watchers: self.monitors.watchers().len() + self.notices.len(),
-            links: self.monitors.links().len(),
+            monitors: self.monitors.watches.len(),
+            watchers: self.monitors.watchers.len() + self.notices.len(),
+            links: self.monitors.links.len(),
             subscriptions: self.subscriptions.len() + self.listeners.len() + self.membership.len(),
             timers: self.timers.len(),
             leases: self.leasing.len(),

@@ -80,7 +80,7 @@ impl Processes {
         monitor: MonitorId,
         node: NodeId,
     ) {
-        let is_new = !self.monitors.watches().contains(monitor);
+        let is_new = !self.monitors.watches.contains(monitor);
         if is_new && node != cx.me.instance.node && cx.routes.awaits_session(node) {
             cx.on_demand(Step::Wanted(node));
         }
@@ -106,7 +106,7 @@ impl Processes {
         // learn where they run, which must not wait for the application's traffic. And a notice on
         // a lane is kept until it is acknowledged, which the limit must bound.
         let is_for_service = matches!(target, TargetAt::Name(name) if is_service(name.as_str()));
-        let kept = self.monitors.watchers().count(from) + self.notices.count(from);
+        let kept = self.monitors.watchers.counts.of(from) + self.notices.counts.of(from);
         let skips_lane = is_for_service || kept >= cx.config.processes.max_monitors;
 
         for output in self.outputs_of(cx, Input::Message { from, message }) {
@@ -145,6 +145,6 @@ impl Host for NodeHost<'_, '_> {
         let is_exempt = node == self.cx.me.instance.node
             && (self.registry.is_of_library(watcher) || self.registry.is_helper(target));
         let limit = self.cx.config.processes.max_monitors;
-        (!is_exempt).then(|| limit.saturating_sub(self.notices.count(node)))
+        (!is_exempt).then(|| limit.saturating_sub(self.notices.counts.of(node)))
     }
 }

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use super::{Processes, send};
 use crate::interface::{Context, Lane, Transport};
-use crate::monitors::{Watcher, watchers_of};
+use crate::monitors::{Counts, Watcher, watchers_of};
 use crate::types::ordered::OrderedMap;
 use crate::types::planted::Bug;
 use crate::types::{CommandError, ConnectionId, ExitReason, NodeId};
@@ -21,11 +21,11 @@ use crate::wire::{Frame, ProcessMessage};
 pub(super) struct Notices {
     unacked: OrderedMap<Watcher, Notice>,
     /// The number of notices for each node. They count toward its `max_monitors`.
-    counts: OrderedMap<NodeId, usize>,
+    pub(super) counts: Counts,
 }
 
 #[derive(Debug, Hash)]
-struct Notice {
+pub(super) struct Notice {
     reason: ExitReason,
     lane: Lane,
     /// The connection that it was sent on; `None` while the lane is congested.
@@ -37,17 +37,8 @@ impl Notices {
         self.unacked.contains_key(&watcher)
     }
 
-    pub(super) fn count(&self, node: NodeId) -> usize {
-        self.counts.get(&node).copied().unwrap_or(0)
-    }
-
     pub(super) fn len(&self) -> usize {
         self.unacked.len()
-    }
-
-    /// Drops a notice that its watcher has acknowledged or does not need.
-    pub(super) fn remove(&mut self, watcher: Watcher) {
-        self.take(watcher);
     }
 
     /// Drops all notices for a node.
@@ -57,16 +48,14 @@ impl Notices {
 
     fn keep(&mut self, watcher @ (node, _): Watcher, notice: Notice) {
         if self.unacked.insert(watcher, notice).is_none() {
-            *self.counts.entry(node).or_default() += 1;
+            self.counts.increment(node);
         }
     }
 
-    fn take(&mut self, watcher @ (node, _): Watcher) -> Option<Notice> {
+    /// Removes a notice that its watcher has acknowledged, or that is sent again.
+    pub(super) fn take(&mut self, watcher @ (node, _): Watcher) -> Option<Notice> {
         let notice = self.unacked.remove(&watcher)?;
-        match self.counts.get_mut(&node) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => _ = self.counts.remove(&node),
-        }
+        self.counts.decrement(node);
         Some(notice)
     }
 

@@ -97,7 +97,7 @@ impl Processes {
     /// Whether a monitor, a link or the leases need the session with a node.
     pub(crate) fn needs_session(&self, node: NodeId) -> bool {
         self.monitors.needs_session(node)
-            || self.notices.count(node) > 0
+            || self.notices.counts.of(node) > 0
             || self.voters().contains(&node)
     }
 
