@@ -179,12 +179,14 @@ impl PeerChannels {
     /// # Errors
     /// - [`Refusal::NoSession`] if this node is the dialer, or the session is
     ///   [draining](Input::Drain).
-    /// - [`Refusal::UnknownChannel`] if the lane was not negotiated.
+    /// - [`Refusal::UnknownChannel`] if the lane was not negotiated, or is the membership lane, whose
+    ///   new connection would begin a new session.
     pub fn check_accept(&self, lane: LaneId) -> Result<(), Refusal> {
         if self.is_dialer || self.is_draining {
             return Err(Refusal::NoSession);
         }
-        self.lane(lane).map(drop).ok_or(Refusal::UnknownChannel)
+        let is_known = self.lane(lane).is_some() && lane.channel != ChannelId::MEMBERSHIP;
+        if is_known { Ok(()) } else { Err(Refusal::UnknownChannel) }
     }
 
     pub(crate) const fn is_dialer(&self) -> bool {
@@ -302,13 +304,14 @@ pub enum Input {
         connection: ConnectionId,
     },
     /// The connection of an open lane has closed. Ignored for any other connection, such as one that
-    /// was replaced.
+    /// was replaced. Report a connection that closes during its dial as [`Input::DialFailed`].
     Closed {
         /// The connection.
         connection: ConnectionId,
     },
     /// The session is ending, so no further lane may be dialed or accepted. Open lanes stay open, so
-    /// that the peer's last messages arrive. The close of the membership connection implies this.
+    /// that the peer's last messages arrive. A lane whose handshake completes afterward still opens.
+    /// The close of the membership connection implies this input.
     Drain,
 }
 

@@ -128,7 +128,7 @@ impl Model {
     }
 
     fn can_accept(&self, lane: LaneId) -> bool {
-        self.lanes.contains(&lane) && !self.is_dialer && !self.is_draining
+        self.lanes[1..].contains(&lane) && !self.is_dialer && !self.is_draining
     }
 }
 

@@ -66,25 +66,26 @@ pub enum Input {
     /// The session with a peer has ended, or could not be opened. The monitors of its processes
     /// fire first, then the monitors of the peer itself, and then the links to it break.
     SessionEnded {
-        /// The peer.
+        /// The peer, which must not be the local node.
         node: NodeId,
         /// The reason for [`Signal::NodeLost`], or `None` if there was no session.
         reason: Option<CloseReason>,
     },
     /// Both nodes have agreed to close a session that neither [needed](super::Monitors::needs_session).
-    /// Nothing fires, because a request since then waits for the next session.
+    /// Nothing fires, because a request since then waits for the next session. The peer's monitors
+    /// on local processes are dropped without a `Down`, so if in doubt, use [`Input::SessionEnded`].
     SessionIdle {
         /// The peer.
         node: NodeId,
     },
-    /// A message to the target of a monitor was dropped, although the session may go on. The
-    /// monitor is canceled, and fires as if the session had ended.
+    /// An application's message to the target of a monitor was dropped, although the session may go
+    /// on. The monitor is canceled, and fires as if the session had ended.
     MonitorFailed {
         /// The monitor of a process or of a node.
         monitor: MonitorId,
     },
-    /// A message between linked processes was dropped, although the session may go on. The link is
-    /// removed, and only the local process gets an [`Output::Exit`].
+    /// An application's message to a linked process was dropped, although the session may go on. The
+    /// link is removed, and only the local process gets an [`Output::Exit`].
     LinkFailed {
         /// The local process.
         process: Serial,
@@ -97,8 +98,8 @@ pub enum Input {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Output {
-    /// Deliver a message to a peer's machine as [`Input::Message`]. Drop it if no session with that
-    /// peer is open or about to open.
+    /// Deliver a message to a peer's machine as [`Input::Message`]. Queue it while a session with that
+    /// peer is about to open, and drop it if there is none.
     Send {
         /// The peer.
         to: NodeId,
@@ -150,6 +151,9 @@ pub trait Host {
     /// Whether a `Monitor`, `Link` or `Unlink` of `process` can be sent or queued. Otherwise a
     /// monitor or a link fails at once with [`ExitReason::NoConnection`]. By default, this is
     /// [`is_reachable`](Self::is_reachable).
+    ///
+    /// Refuse an `Unlink` only if the session has ended or will end, and not because a queue is
+    /// full. Otherwise the peer keeps its end of the link.
     fn can_send(&self, process: Serial, to: NodeId, lane: Lane, message: &ProcessMessage) -> bool {
         _ = (lane, message);
         self.is_reachable(process, to)

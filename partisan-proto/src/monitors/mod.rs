@@ -81,9 +81,9 @@ use crate::types::{Incarnation, NodeId, ProcessId, Serial};
 /// outputs in order. The caller has three duties:
 ///
 /// - **Carry messages.** Within a session, deliver each [`Output::Send`] to the peer's machine
-///   exactly once and in order. If one may be lost, end the session.
-/// - **End sessions on both nodes** with [`Input::SessionEnded`], and deliver no message of that
-///   session afterward.
+///   exactly once, and in order with the others of its lane. If one may be lost, end the session.
+/// - **End sessions on both nodes** with [`Input::SessionEnded`], or with [`Input::SessionIdle`] if
+///   neither needs it, and deliver no message of that session afterward.
 /// - **Report each exit** of a process with [`Input::Exited`], including one that an
 ///   [`Output::Exit`] has caused.
 ///

@@ -221,6 +221,29 @@ fn a_dropped_message_fires_at_the_sender_and_cleans_up_at_the_peer() {
 }
 
 #[test]
+fn a_request_that_follows_an_idle_session_waits_for_the_next_one() {
+    let mut pair = Pair::new();
+    let [watcher, target] = [pid(0, 0), pid(1, 0)];
+    pair.monitor(watcher, 1, target);
+    pair.handle(watcher.node, Input::SessionIdle { node: target.node });
+    pair.handle(target.node, Input::SessionIdle { node: watcher.node });
+    assert_eq!(pair.settle(), []);
+
+    pair.exit(target);
+    assert_eq!(pair.settle(), [(watcher, Seen::Down(1, ExitReason::Killed))]);
+}
+
+#[test]
+fn an_unlink_that_cannot_be_sent_awaits_no_acknowledgment() {
+    let mut pair = Pair::new();
+    pair.link(pid(0, 0), pid(1, 0));
+    pair.settle();
+    pair.nodes[0].1.is_connected = false;
+    pair.unlink(pid(0, 0), pid(1, 0));
+    assert!(pair.nodes[0].0.is_empty() && pair.in_flight[1].is_empty());
+}
+
+#[test]
 fn a_monitor_or_a_link_beyond_the_limit_is_refused_and_reported() {
     let mut pair = Pair::new();
     let limits = &mut pair.nodes[1].1.config.processes;

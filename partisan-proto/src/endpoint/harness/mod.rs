@@ -106,7 +106,7 @@ pub enum HarnessError {
     #[error("a node did not start: {0}")]
     Start(#[from] StartError),
     /// A node refused an actor, a service or the join.
-    #[error("a node refused an actor or the join: {0}")]
+    #[error("a node refused an actor, a service or the join: {0}")]
     Refused(#[from] CommandError),
     /// The join opened no session.
     #[error("the nodes did not connect; check that their manager and their tags allow it")]
@@ -250,7 +250,7 @@ impl Harness {
             .collect()
     }
 
-    /// Removes steps from a failing input, until `is_failing` no longer holds without any one of them.
+    /// Removes steps from a failing input for as long as `is_failing` still holds.
     /// Returns the shorter input, whose few steps [`Harness::describe`] can list.
     ///
     /// `is_failing` typically calls [`Harness::run`] within `catch_unwind`, or checks the network

@@ -11,33 +11,38 @@
 //! # States and transitions
 //!
 //! A notice is *current* unless this server knows a higher heartbeat than the one in it. An
-//! unconfirmed or unwitnessed one has the heartbeat zero, and so is never current. A notice about an
-//! earlier run of the node is ignored. An *accused* node has a current notice that is not believed yet.
+//! unconfirmed or unwitnessed [kind](Notice) has the heartbeat zero, and so is never current. A node
+//! that shuts down gracefully sends a current notice about itself. A notice about an earlier run of
+//! the node is ignored. An *accused* node has a current notice that is not believed yet.
 //!
 //! | | State | Event | Next state |
 //! |---|---|---|---|
 //! | 1 | alive | Its session ends, unless the overlay has replaced a healthy neighbor. | suspected for 2 s |
 //! | 2 | alive | A session on demand with it failed 4 s ago. | suspected for 1 s |
-//! | 3 | alive | A notice arrives that is not current. | suspected for 1.5 s |
-//! | 4 | alive | Such a notice is unwitnessed, comes from a tombstone, or is confirmed but older than a heartbeat from the node itself. | suspected for 5.5 s |
+//! | 3 | alive | A notice that is not current has no witness: it is [unwitnessed](Notice::Unwitnessed) or a [tombstone](Notice::Tombstone), or the node itself has sent a higher heartbeat than its witness knew. | suspected for 5.5 s |
+//! | 4 | alive | Any other notice arrives that is not current. | suspected for 1.5 s |
 //! | 5 | alive | It is absent from a [roll call](super::roll_call). | suspected for 5 s |
-//! | 6 | suspected | A higher heartbeat comes from the node itself. | alive |
-//! | 7 | suspected | A higher heartbeat comes only by gossip, so it may be from before the crash. | suspected anew |
-//! | 8 | suspected | The time is up. | **dead**, by this server's [verdict](verdicts) |
+//! | 6 | suspected | A higher heartbeat comes from the node itself. A new session alone refutes nothing. | alive |
+//! | 7 | suspected | The time is up, and a higher heartbeat has come only by gossip, so it may be from before the crash. | alive if it is connected, and otherwise suspected for 1 s, or for 5 s if the verdict would be unconfirmed |
+//! | 8 | suspected | The time is up, and no higher heartbeat has come. | **dead**, by this server's [verdict](verdicts) |
 //! | 9 | alive or suspected | A current notice arrives, and rows 10 and 11 do not apply. | **dead** |
-//! | 10 | alive or suspected | A current notice arrives while it is connected. | accused for 1 s, or until the session ends as in row 1 |
+//! | 10 | alive or suspected | A current notice arrives while it is connected. | accused for 1 s |
 //! | 11 | alive | A current notice arrives while it is not connected, at a client that [knows only old heartbeats](super::digests). | accused for 0.5 s |
 //! | 12 | accused | A higher heartbeat comes. | alive |
-//! | 13 | accused | The time is up. | **dead** |
+//! | 13 | accused | The time is up, or its session ends as in row 1. | **dead** |
 //! | 14 | any | Its heartbeat [stands still](Records::expire) for 180 s, or a later run [follows its farewell](Records::end_if_left). | **dead** |
 //! | 15 | dead | A higher heartbeat comes, but not in a challenge, nor in a comparison's answer [within 2 s](super::GroupServer::is_dying) of the death. | alive |
 //!
+//! - Row 1 begins when the session closes. If the peer's machine has failed silently, that is only
+//!   after the keep-alive's timeout.
 //! - The times hold on a fast network, and grow with the round trip. Each suspicion also waits for
 //!   this server's [time slot](slots), at most 1.6 s. Under HyParView and SCAMP, a witness may skip the
 //!   rest of that wait to correct a notice that is not current.
 //! - Rows 2 to 5 are *indirect* suspicions. None begins while the suspect is connected, or while this
-//!   node has no peer. Rows 4 and 5 include 3 s to repair the broadcast tree, which a client with one
-//!   hub gives only after its own isolation.
+//!   node has no peer.
+//! - Rows 3 and 5 have no witness. They include 3 s to repair the broadcast tree, which a client with
+//!   one hub gives only after its own isolation. Any other suspicion replaces them, and a higher
+//!   heartbeat by gossip restarts them at once, without a new repair time.
 //! - Servers before 0.1.3 answer no challenge, and suspect a neighbor that replaces them. So for them
 //!   row 1 has no exception, and rows 2 to 5 and 10 never apply. In rows 9 and 11 they count as
 //!   not connected.

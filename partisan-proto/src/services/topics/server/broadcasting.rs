@@ -323,6 +323,7 @@ impl TopicServer {
         let heard = self.peers.get(&report.to).map(|peer| peer.round_state.heard);
         // Race: a child's answer may arrive before the round itself reaches this server. If that round
         // is a search, its sender is still unknown here, so the answer could not be relayed yet.
+        // If the round never comes, the aggregation's timeout passes the answer on.
         let may_begin = match heard {
             Some((round, _)) => round < report.round,
             None => !self.rounds.is_declared_dead(report.to),
