@@ -219,10 +219,7 @@ impl Processes {
                 self.monitor_node(cx, transport, MonitorId { owner: serial, number }, node);
             }
             ProcessAct::Demonitor { number } => {
-                let monitor = MonitorId { owner: serial, number };
-                self.feed(cx, transport, monitors::Input::Demonitor { monitor });
-                self.on_monitor_ended(cx, monitor);
-                self.membership.forget(monitor);
+                self.demonitor(cx, transport, MonitorId { owner: serial, number });
             }
             ProcessAct::AwaitMembers { number, known } => {
                 self.await_members(cx, transport, MonitorId { owner: serial, number }, known);

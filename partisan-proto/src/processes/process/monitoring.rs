@@ -87,6 +87,18 @@ impl Processes {
         self.feed(cx, transport, Input::MonitorNode { monitor, node });
     }
 
+    /// Cancels a monitor with its alias, or a wait for the members, at its owner's request.
+    pub(super) fn demonitor(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        monitor: MonitorId,
+    ) {
+        self.feed(cx, transport, Input::Demonitor { monitor });
+        self.on_monitor_ended(cx, monitor);
+        self.membership.forget(monitor);
+    }
+
     /// Handles a peer's [`ProcessMessage::Monitor`].
     pub(super) fn on_monitor(
         &mut self,
