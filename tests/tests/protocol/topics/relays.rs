@@ -181,7 +181,7 @@ fn a_new_publisher_reaches_its_subscriber_whichever_other_node_is_frozen() {
     }
 }
 
-/// The group lists the subscriber's server too late, so only the search can find it.
+/// A lost answer costs another round, and also the first publications if the directory is slow.
 #[test]
 #[ignore = "long tier"]
 fn an_answer_that_overtakes_the_search_still_reaches_the_new_server() {
@@ -196,7 +196,9 @@ fn an_answer_that_overtakes_the_search_still_reaches_the_new_server() {
         world.join(node, 0);
         world.run_for(20 * SECOND);
 
-        drop_frames(&mut world, is_group_traffic);
+        let is_own_round =
+            move |sent: &InFlight<'_>| sent.from == node && wire_tag(sent) == Some(ROUND);
+        let round_frames = count_frames(&mut world, is_own_round);
         world.rule(move |sent: &InFlight<'_>| match wire_tag(sent) {
             Some(ROUND) if sent.to == slow => Verdict::Delay(SECOND / 50),
             _ => Verdict::Pass,
@@ -206,6 +208,8 @@ fn an_answer_that_overtakes_the_search_still_reaches_the_new_server() {
         }
         publish(&mut world, &trial, node, 1);
         assert_eq!(events(&trial), [Message(0)], "seed {seed}: rounds reach node {slow} late");
+        // The search and its receipt, to each of three neighbors.
+        assert_eq!(round_frames.get(), 2 * 3, "seed {seed}: rounds reach node {slow} late");
     }
 }
 
