@@ -19,11 +19,11 @@
 //! |---|---|---|---|
 //! | 1 | alive | Its session ends, unless the overlay has replaced a healthy neighbor. | suspected for 2 s |
 //! | 2 | alive | A session on demand with it failed 4 s ago. | suspected for 1 s |
-//! | 3 | alive | A notice that is not current has no witness: it is [unwitnessed](Notice::Unwitnessed) or a [tombstone](Notice::Tombstone), or the node itself has sent a higher heartbeat than its witness knew. | suspected for 5.5 s |
+//! | 3 | alive | A notice arrives that is not current. It is [unwitnessed](Notice::Unwitnessed), a [tombstone](Notice::Tombstone), or [witnessed](Notice::Witnessed) but older than a heartbeat from the node itself. | suspected for 5.5 s |
 //! | 4 | alive | Any other notice arrives that is not current. | suspected for 1.5 s |
 //! | 5 | alive | It is absent from a [roll call](super::roll_call). | suspected for 5 s |
 //! | 6 | suspected | A higher heartbeat comes from the node itself. A new session alone refutes nothing. | alive |
-//! | 7 | suspected | The time is up, and a higher heartbeat has come only by gossip, so it may be from before the crash. | alive if it is connected, and otherwise suspected for 1 s, or for 5 s if the verdict would be unconfirmed |
+//! | 7 | suspected | The time is up, and a higher heartbeat has come only by gossip, so it may be from before the crash. | alive if it is connected, and otherwise suspected for 1 s, or for 5 s if the verdict would be [unwitnessed](Notice::Unwitnessed) |
 //! | 8 | suspected | The time is up, and no higher heartbeat has come. | **dead**, by this server's [verdict](verdicts) |
 //! | 9 | alive or suspected | A current notice arrives, and rows 10 and 11 do not apply. | **dead** |
 //! | 10 | alive or suspected | A current notice arrives while it is connected. | accused for 1 s |
@@ -40,7 +40,7 @@
 //!   rest of that wait to correct a notice that is not current.
 //! - Rows 2 to 5 are *indirect* suspicions. None begins while the suspect is connected, or while this
 //!   node has no peer.
-//! - Rows 3 and 5 have no witness. They include 3 s to repair the broadcast tree, which a client with
+//! - Rows 3 and 5 include 3 s to repair the broadcast tree, which a client with
 //!   one hub gives only after its own isolation. Any other suspicion replaces them, and a higher
 //!   heartbeat by gossip restarts them at once, without a new repair time.
 //! - Servers before 0.1.3 answer no challenge, and suspect a neighbor that replaces them. So for them

@@ -323,7 +323,7 @@ impl TopicServer {
         let heard = self.peers.get(&report.to).map(|peer| peer.round_state.heard);
         // Race: a child's answer may arrive before the round itself reaches this server. If that round
         // is a search, its sender is still unknown here, so the answer could not be relayed yet.
-        // If the round never comes, the aggregation's timeout passes the answer on.
+        // If the round never comes, the answer goes to the parent, if any, at the aggregation's timeout.
         let may_begin = match heard {
             Some((round, _)) => round < report.round,
             None => !self.rounds.is_declared_dead(report.to),
