@@ -35,8 +35,6 @@ pub enum Bug {
     ForgetsMonitorEarly,
     /// A late reply to a completed call is mistaken for the reply to another call of that process.
     LateAnswerEndsNextCall,
-    /// A call to any member of a group tries another member after its connection was lost.
-    RetriesAfterLostConnection,
     /// The delay between dial attempts does not grow.
     NoBackOff,
     /// A node sends on a connection whose send queue is full.
@@ -47,12 +45,27 @@ pub enum Bug {
     HashOrder,
     /// A mailbox that has drained does not tell its paused senders to resume.
     NeverResumes,
+}
+
+/// A further deliberate bug. New ones go here, because [`Bug`] is released and exhaustive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExtraBug {
+    /// A call to any member of a group tries another member after its connection was lost.
+    RetriesAfterLostConnection,
     /// A call whose lane closes is reported as not sent, although the peer has sent no go-away.
     TrustsClosedLane,
     /// A channel is reported down when one of its lanes closes, although another one is open.
     ChannelDownWithOpenLane,
     /// A node accepts a link that has crossed its own unlink, so only one end is linked.
     AcceptsCrossedLink,
+}
+
+#[cfg(not(feature = "unstable-planted-bugs"))]
+impl ExtraBug {
+    pub(crate) const fn is_planted(self) -> bool {
+        false
+    }
 }
 
 #[cfg(not(feature = "unstable-planted-bugs"))]
@@ -69,18 +82,36 @@ mod switch {
     use core::cell::Cell;
     use core::hash::{BuildHasher, Hash};
 
-    use super::Bug;
+    use super::{Bug, ExtraBug};
 
     std::thread_local! {
-        static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
+        static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) };
+    }
+
+    #[derive(Clone, Copy, PartialEq, Eq)]
+    enum Planted {
+        Bug(Bug),
+        Extra(ExtraBug),
     }
 
     /// Restores the earlier state of the switch, also after a panic.
-    struct Restore(Option<Bug>);
+    struct Restore(Option<Planted>);
 
     impl Drop for Restore {
         fn drop(&mut self) {
             PLANTED.set(self.0);
+        }
+    }
+
+    impl ExtraBug {
+        /// Until the result is dropped, every node that runs on this thread has the bug.
+        #[must_use]
+        pub fn plant_until_dropped(self) -> impl Drop {
+            Restore(PLANTED.replace(Some(Planted::Extra(self))))
+        }
+
+        pub(crate) fn is_planted(self) -> bool {
+            PLANTED.get() == Some(Planted::Extra(self))
         }
     }
 
@@ -94,11 +125,11 @@ mod switch {
         /// Until the result is dropped, every node that runs on this thread has the bug.
         #[must_use]
         pub fn plant_until_dropped(self) -> impl Drop {
-            Restore(PLANTED.replace(Some(self)))
+            Restore(PLANTED.replace(Some(Planted::Bug(self))))
         }
 
         pub(crate) fn is_planted(self) -> bool {
-            PLANTED.get() == Some(self)
+            PLANTED.get() == Some(Planted::Bug(self))
         }
 
         /// If the bug is planted, shuffles the items nondeterministically.

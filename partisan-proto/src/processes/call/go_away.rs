@@ -19,7 +19,7 @@ use super::backlog::{CallMessage, Outgoing};
 use super::{CallDriver, CallRoute, CallTable, Calls};
 use crate::interface::Routes;
 use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::planted::Bug;
+use crate::types::planted::ExtraBug;
 use crate::types::{
     CallError, CommandError, ConnectionId, Failure, Incarnation, NodeId, ReplyTo, RequestId,
     read_whole, write_whole,
@@ -115,7 +115,7 @@ impl ReplyLedger {
     }
 
     fn was_never_begun(&self, route: CallRoute, address: &ReplyTo) -> bool {
-        Bug::TrustsClosedLane.is_planted()
+        ExtraBug::TrustsClosedLane.is_planted()
             || self.gone.get(&route).is_some_and(|unanswered| !unanswered.contains(address))
     }
 }

@@ -8,7 +8,7 @@ use super::Group;
 use crate::interface::Lane;
 use crate::processes::behaviour::ServerRef;
 use crate::services::groups::{Choice, GroupServer, MemberProtocol, MemberReply, MemberRequest};
-use crate::types::planted::Bug;
+use crate::types::planted::ExtraBug;
 use crate::types::{
     CallError, ChannelId, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId,
     Target, read_whole,
@@ -148,7 +148,7 @@ fn can_try_another(error: &CallError) -> bool {
         | CallError::TooManyCalls { .. } => false,
         // During a rolling upgrade, another member may have the caller's version of the interface.
         CallError::Failed(failure) if failure.incompatibility().is_some() => true,
-        CallError::NoConnection if Bug::RetriesAfterLostConnection.is_planted() => true,
+        CallError::NoConnection if ExtraBug::RetriesAfterLostConnection.is_planted() => true,
         error => !error.may_have_run(),
     }
 }

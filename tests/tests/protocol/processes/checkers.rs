@@ -7,7 +7,7 @@ use bytes::Bytes;
 use partisan_proto::config::DeliveryConfig;
 use partisan_proto::interface::{Lane, ProcessAct, Server};
 use partisan_proto::processes::Input;
-use partisan_proto::types::planted::Bug;
+use partisan_proto::types::planted::ExtraBug;
 use partisan_proto::types::{CallError, CloseReason, Failure, Instance, Serial, Target, Ticket};
 use partisan_proto::wire::{ControlMessage, Destination, Frame, ProcessAt, ProcessMessage};
 use partisan_proto::{
@@ -258,7 +258,7 @@ fn a_call_that_a_shutdown_leaves_in_a_mailbox_may_be_refused() {
 #[test]
 fn a_call_that_has_begun_and_fails_as_unsent_is_reported() {
     let (mut world, _) = cluster();
-    let _planted = Bug::TrustsClosedLane.plant_until_dropped();
+    let _planted = ExtraBug::TrustsClosedLane.plant_until_dropped();
     let (server, _) = Probe::spawn(&mut world, 1, |_| {});
     world.rule(|it: &InFlight<'_>| match it.frame {
         Frame::Reply { .. } => Verdict::Drop,
