@@ -27,11 +27,16 @@ impl Turn<'_> {
             return self.add_end(other.serial, me);
         }
 
-        // The other node adds its end when the message arrives.
+        // The other node adds its end when the message arrives. An existing link is not requested
+        // again, because the peer could accept that while its refusal of the first is in flight.
+        let is_linked = self.links.contains(process, other);
         self.add_end(process, other)?;
         let link = ProcessMessage::Link { from: ProcessAt::of(me), to };
-        let is_sent = self.try_send(process, other.node, Lane::default(), link);
-        if is_sent { Ok(()) } else { Err(ExitReason::NoConnection) }
+        let is_reached = match is_linked {
+            true => self.host.can_send(process, other.node, Lane::default(), &link),
+            false => self.try_send(process, other.node, Lane::default(), link),
+        };
+        if is_reached { Ok(()) } else { Err(ExitReason::NoConnection) }
     }
 
     /// Adds the local end of a link, within `max_links`.

@@ -90,10 +90,6 @@ use crate::types::{Incarnation, NodeId, ProcessId, Serial};
 /// Then each monitor fires exactly once unless it is canceled, both ends of a link agree on it once
 /// no message is in flight, and nothing remains of a process that has exited. No sequence of inputs
 /// makes the machine panic.
-///
-/// The ends of a link can disagree in one case. A process repeats its link while the peer's refusal
-/// at `max_links` is in flight, and the peer accepts the repetition. The process learns that the link
-/// has failed, but the peer keeps its end until its process exits or the session ends.
 #[derive(Debug, Hash)]
 pub struct Monitors {
     node: NodeId,

@@ -260,6 +260,24 @@ fn a_monitor_or_a_link_beyond_the_limit_is_refused_and_reported() {
     assert_eq!(pair.reports, [Output::TooManyMonitors, Output::TooManyLinks]);
 }
 
+#[test]
+fn a_link_that_is_repeated_while_its_refusal_is_in_flight_leaves_no_end() {
+    let mut pair = Pair::new();
+    pair.nodes[1].1.config.processes.max_links = 1;
+    pair.link(pid(1, 2), pid(0, 1));
+    pair.settle();
+
+    pair.link(pid(0, 0), pid(1, 0));
+    let message = pair.in_flight[1].pop_front().unwrap();
+    pair.handle(pid(1, 0).node, Input::Message { from: pid(0, 0).node, message });
+    // The peer now has room for the link that it has just refused.
+    pair.unlink(pid(1, 2), pid(0, 1));
+    pair.link(pid(0, 0), pid(1, 0));
+
+    assert_eq!(pair.settle(), [(pid(0, 0), Seen::Exit(pid(1, 0), ExitReason::SystemLimit))]);
+    assert!(pair.is_empty());
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Monitor(ProcessId, ProcessId),
