@@ -16,7 +16,7 @@ use serde::de::{
 use super::forms::{Form, somes_at};
 use super::mismatch::Mismatch;
 use super::tagged::{TAG_ENUM, Tagged};
-use super::token::{BREAK, NULL, Token, UNDEFINED};
+use super::token::{BREAK, MAP, NULL, Token, UNDEFINED, UNSIGNED, head_of, strip_short_text};
 use super::{BYTES, DECLARED, MARK, OPTION, nesting};
 use crate::types::depth::Depth;
 
@@ -34,6 +34,8 @@ pub(super) struct Input<'de> {
     /// Makes a self-describing wrapper at the root read its value inline, not from a byte string.
     is_in_wrapper: Cell<bool>,
     has_nested_message: bool,
+    /// The field that the next key names, if the sender's type has the same fields.
+    likely_field: &'static str,
 }
 
 impl<'de> Input<'de> {
@@ -55,6 +57,7 @@ impl<'de> Input<'de> {
             sent_as,
             is_in_wrapper: is_in_wrapper.into(),
             has_nested_message: false,
+            likely_field: "",
         })
     }
 
@@ -104,16 +107,30 @@ impl<'a, 'de> Reader<'a, 'de> {
         Token::untagged(&mut self.input.rest)
     }
 
+    /// Reads the length of a map.
+    fn map_length(&mut self, expected: &dyn Expected) -> Result<Option<u64>> {
+        if let Some(length) = head_of(MAP, &mut self.input.rest) {
+            return Ok(Some(length));
+        }
+        match self.token()? {
+            Token::Map(length) => Ok(length),
+            other => Err(other_type(other, expected)),
+        }
+    }
+
+    #[inline]
     fn reborrow(&mut self) -> Reader<'_, 'de> {
         Reader { input: self.input, depth: self.depth }
     }
 
+    #[inline]
     fn descend(self) -> Result<Self> {
         self.input.sent_as = None;
         self.input.is_in_wrapper.set(false);
         Ok(Self { depth: self.depth.descend().ok_or_else(Mismatch::too_deep)?, ..self })
     }
 
+    #[inline]
     fn check_name(&self, expected: &str) -> Result<()> {
         match self.input.sent_as {
             Some(found) if found != expected => Err(Mismatch::other_name(found, expected)),
@@ -121,8 +138,9 @@ impl<'a, 'de> Reader<'a, 'de> {
         }
     }
 
+    #[inline]
     fn items(self, left: Option<u64>, fields: Names) -> Result<Items<'a, 'de>> {
-        Ok(Items { reader: self.descend()?, left, fields, key: &[] })
+        Ok(Items { reader: self.descend()?, left, fields, unread_fields: fields, key: &[] })
     }
 
     fn visit_array<V: Visitor<'de>>(self, length: Option<u64>, visitor: V) -> Result<V::Value> {
@@ -150,7 +168,11 @@ impl<'a, 'de> Reader<'a, 'de> {
     }
 
     fn integer<T: TryFrom<u128> + TryFrom<i128>>(&mut self, expected: &dyn Expected) -> Result<T> {
-        let token = self.token()?;
+        let unsigned = head_of(UNSIGNED, &mut self.input.rest);
+        let token = match unsigned {
+            Some(number) => Token::Unsigned(number.into()),
+            None => self.token()?,
+        };
         let number = match token {
             Token::Unsigned(number) => T::try_from(number).ok(),
             Token::Negative(number) => T::try_from(number).ok(),
@@ -297,10 +319,8 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value> {
-        match self.token()? {
-            Token::Map(length) => self.visit_map(length, &[], visitor),
-            other => Err(other_type(other, &visitor)),
-        }
+        let length = self.map_length(&visitor)?;
+        self.visit_map(length, &[], visitor)
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(
@@ -344,10 +364,8 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
         visitor: V,
     ) -> Result<V::Value> {
         self.check_name(name)?;
-        match self.token()? {
-            Token::Map(length) => self.visit_map(length, fields, visitor),
-            other => Err(other_type(other, &visitor)),
-        }
+        let length = self.map_length(&visitor)?;
+        self.visit_map(length, fields, visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -367,7 +385,12 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
 
     /// As in JSON, a flattened map can have keys that are not strings.
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.deserialize_any(visitor)
+        // Comparing bytes is cheaper than validating them as UTF-8.
+        let Some(rest) = strip_short_text(self.input.rest, self.input.likely_field) else {
+            return self.deserialize_any(visitor);
+        };
+        self.input.rest = rest;
+        visitor.visit_str(self.input.likely_field)
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -387,12 +410,15 @@ struct Items<'a, 'de> {
     left: Option<u64>,
     /// The fields of the expected type.
     fields: Names,
+    /// Those that remain if the keys come in the same order.
+    unread_fields: Names,
     /// The input starting at the most recent key, to name the field in an error.
     key: &'de [u8],
 }
 
 impl Items<'_, '_> {
     /// Counts off one item, or returns `false` at the end. An indefinite length ends at `BREAK`.
+    #[inline]
     fn advance(&mut self) -> bool {
         match (self.left, self.reader.input.rest) {
             (Some(0), _) => return false,
@@ -407,6 +433,7 @@ impl Items<'_, '_> {
         true
     }
 
+    #[inline]
     fn end(&mut self) -> Result<()> {
         if self.advance() { Err(Mismatch::too_long()) } else { Ok(()) }
     }
@@ -445,6 +472,9 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
         self.key = self.reader.input.rest;
+        if let Some(field) = self.unread_fields.split_off_first() {
+            self.reader.input.likely_field = field;
+        }
         self.next_element_seed(seed)
     }
 

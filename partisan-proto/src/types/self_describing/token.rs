@@ -4,10 +4,17 @@ use serde::de::Unexpected;
 
 use super::mismatch::Mismatch;
 
+/// Two of the major types.
+pub(super) const UNSIGNED: u8 = 0;
+pub(super) const MAP: u8 = 5;
+
 pub(super) const NULL: u8 = 0xF6;
 pub(super) const UNDEFINED: u8 = 0xF7;
 /// Ends an array or a map of unknown length.
 pub(super) const BREAK: u8 = 0xFF;
+/// The first byte of an empty text. A text of up to 23 bytes adds its length to it.
+const SHORT_TEXT: u8 = 0x60;
+const SHORT_TEXT_END: u8 = SHORT_TEXT + 24;
 
 const FALSE: u8 = 0xF4;
 const TRUE: u8 = 0xF5;
@@ -42,7 +49,7 @@ impl<'a> Token<'a> {
     /// Reads the next token, skipping any tags.
     pub(super) fn untagged(rest: &mut &'a [u8]) -> Result<Self, Mismatch> {
         loop {
-            match Self::read(rest)? {
+            match Self::parse(rest).ok_or_else(Mismatch::malformed)? {
                 Self::Tag(_) => {}
                 token => return Ok(token),
             }
@@ -73,7 +80,7 @@ impl<'a> Token<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn parse(rest: &mut &'a [u8]) -> Option<Self> {
         let item = *rest;
         // The head is CBOR's major type and its argument.
@@ -88,9 +95,7 @@ impl<'a> Token<'a> {
             _ => match item[0] {
                 NULL | UNDEFINED => Self::Null,
                 FALSE | TRUE => Self::Bool(item[0] == TRUE),
-                first if FLOATS.contains(&first) => {
-                    Self::Float(ciborium::de::from_reader_with_buffer(item, &mut []).ok()?)
-                }
+                first if FLOATS.contains(&first) => Self::Float(float(item)?),
                 _ => return None,
             },
         })
@@ -114,6 +119,12 @@ impl<'a> Token<'a> {
     }
 }
 
+/// Not inlined, so that the other tokens do not pay for its registers and its stack frame.
+#[inline(never)]
+fn float(item: &[u8]) -> Option<f64> {
+    ciborium::de::from_reader_with_buffer(item, &mut []).ok()
+}
+
 /// Reads the major type of an item and its argument, which is `None` for an unknown length.
 #[inline]
 pub(super) fn head(rest: &mut &[u8]) -> Option<(u8, Option<u64>)> {
@@ -128,6 +139,23 @@ pub(super) fn head(rest: &mut &[u8]) -> Option<(u8, Option<u64>)> {
         _ => return None,
     };
     Some((first >> 5, argument))
+}
+
+/// Returns what follows a text of up to 23 bytes, if `item` is that text.
+#[inline]
+pub(super) fn strip_short_text<'a>(item: &'a [u8], text: &str) -> Option<&'a [u8]> {
+    let [first @ SHORT_TEXT..SHORT_TEXT_END, rest @ ..] = item else { return None };
+    let (found, rest) = rest.split_at_checked(usize::from(first - SHORT_TEXT))?;
+    (found == text.as_bytes()).then_some(rest)
+}
+
+/// Reads a head only if it has this major type and an argument. That is much cheaper than a [`Token`].
+#[inline]
+pub(super) fn head_of(major: u8, rest: &mut &[u8]) -> Option<u64> {
+    let mut lookahead = *rest;
+    let argument = head(&mut lookahead).filter(|(found, _)| *found == major)?.1?;
+    *rest = lookahead;
+    Some(argument)
 }
 
 #[inline]
