@@ -38,6 +38,7 @@
 
 pub(crate) mod broadcasts;
 pub(crate) mod calls;
+mod channel_cache;
 pub(crate) mod connections;
 pub(crate) mod event_loop;
 pub(crate) mod events;

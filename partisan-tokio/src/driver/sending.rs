@@ -255,7 +255,25 @@ pub(crate) enum Awaited {
 
 impl Published {
     /// Picks the lane for a frame: the one for its ordering key, or else a lightly loaded one.
+    #[inline]
     pub(crate) fn lane(
+        &self,
+        to: NodeId,
+        channel: ChannelId,
+        key: Option<u64>,
+        frame: usize,
+    ) -> Result<&Arc<Connection>, CommandError> {
+        let find = || {
+            let (lane, max_frame) = LanePicker::only_lane(&self.routes, to, channel)?;
+            Some((Arc::clone(self.connections.get(lane)?), max_frame))
+        };
+        match self.only_lanes.get(to, channel, find) {
+            Some(Some((lane, max_frame))) if frame <= *max_frame as usize => Ok(lane),
+            _ => self.pick_lane(to, channel, key, frame),
+        }
+    }
+
+    fn pick_lane(
         &self,
         to: NodeId,
         channel: ChannelId,

@@ -10,6 +10,7 @@ use partisan_proto::types::{ConnectionId, Instance};
 use partisan_proto::wire::PartitionId;
 use partisan_proto::{ChannelId, Member, NodeId, NodeSpec};
 
+use super::channel_cache::ChannelCache;
 use super::connections::Connection;
 
 /// The state of a node at one moment.
@@ -69,6 +70,8 @@ pub(crate) struct Published {
     pub(crate) routes: Routes,
     /// The connections that the routes refer to.
     pub(crate) connections: Connections,
+    /// The lane of each channel that has only one, with the longest frame that it accepts.
+    pub(super) only_lanes: ChannelCache<Option<(Arc<Connection>, u32)>>,
     connection_list: OnceLock<Arc<[ConnectionInfo]>>,
     /// Identifies this snapshot. It is unique across all nodes in this OS process.
     pub(super) number: u64,
@@ -99,6 +102,7 @@ impl Published {
             partitions: core.partitions().into(),
             routes: core.routes().clone(),
             connections,
+            only_lanes: ChannelCache::new(),
             connection_list: OnceLock::new(),
             number: next_number(),
         }
@@ -119,6 +123,7 @@ impl Published {
             partitions: Arc::default(),
             routes: Routes::default(),
             connections: Connections::new(),
+            only_lanes: ChannelCache::new(),
             connection_list: OnceLock::new(),
             number: next_number(),
         }

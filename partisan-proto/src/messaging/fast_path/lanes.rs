@@ -70,6 +70,24 @@ impl LanePicker {
         }
         Ok(lane)
     }
+
+    /// The lane that [`LanePicker::pick`] returns for every ordering key and load, with the longest
+    /// frame that it accepts. It is valid until the routes change. Returns `None` if the channel has
+    /// several lanes, or if `pick` fails.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only_lane(
+        routes: &Routes,
+        to: NodeId,
+        channel: ChannelId,
+    ) -> Option<(ConnectionId, u32)> {
+        let mut has_choice = false;
+        let lane = routes.lane(to, channel, None, 0, |_| {
+            has_choice = true;
+            0
+        });
+        Some((lane.ok().filter(|_| !has_choice)?, routes.session(to)?.max_frame))
+    }
 }
 
 #[cfg(test)]
@@ -80,15 +98,16 @@ mod tests {
     use crate::interface::PeerRoutes;
     use crate::types::{Epoch, Incarnation, Instance};
 
-    /// Adds frames of `size` bytes to the loads of four lanes until these have `total` bytes.
-    fn fill(picker: &mut LanePicker, loads: &mut [usize; 4], size: usize, total: usize) {
-        let node = NodeId::from_u64(1);
+    const PEER: NodeId = NodeId::from_u64(1);
+
+    /// The routes to a peer whose default channel has this many lanes, numbered from 0.
+    fn routes(lanes: u64) -> Routes {
         let anchor = ConnectionId::from_u64(9);
-        let lanes = (0..4).map(|lane| Some(ConnectionId::from_u64(lane))).collect();
+        let lanes = (0..lanes).map(|lane| Some(ConnectionId::from_u64(lane))).collect();
         let mut channels = vec![vec![Some(anchor)]; 2];
         channels[usize::from(ChannelId::DEFAULT.0)] = lanes;
         let peer = PeerRoutes {
-            instance: Instance { node, incarnation: Incarnation(1) },
+            instance: Instance { node: PEER, incarnation: Incarnation(1) },
             epoch: Epoch(1),
             max_frame: 1 << 20,
             reads_lz4: false,
@@ -97,11 +116,35 @@ mod tests {
         };
         let mut routes = Routes::new(false);
         routes.up(peer, 0);
+        routes
+    }
+
+    /// Adds frames of `size` bytes to the loads of four lanes until these have `total` bytes.
+    fn fill(picker: &mut LanePicker, loads: &mut [usize; 4], size: usize, total: usize) {
+        let routes = routes(4);
         while loads.iter().sum::<usize>() < total {
             let load = |lane: ConnectionId| loads[lane.as_u64() as usize];
-            let lane = picker.pick(&routes, node, ChannelId::DEFAULT, None, size, load).unwrap();
+            let lane = picker.pick(&routes, PEER, ChannelId::DEFAULT, None, size, load).unwrap();
             loads[lane.as_u64() as usize] += size;
         }
+    }
+
+    #[test]
+    fn only_a_usable_channel_with_one_lane_has_an_only_lane() {
+        let only_lane = |routes: &Routes| LanePicker::only_lane(routes, PEER, ChannelId::DEFAULT);
+        assert_eq!(only_lane(&routes(1)), Some((ConnectionId::from_u64(0), 1 << 20)));
+
+        // Messages with some ordering keys wait for the closed lane.
+        let mut half_open = routes(2);
+        half_open.set_lane(PEER, ChannelId::DEFAULT, 1, None);
+        let mut closed = routes(1);
+        closed.set_lane(PEER, ChannelId::DEFAULT, 0, None);
+        let mut partitioned = routes(1);
+        partitioned.partition(vec![PEER]);
+        assert_eq!(
+            [routes(2), half_open, closed, partitioned].each_ref().map(only_lane),
+            [None; 4]
+        );
     }
 
     #[test]
