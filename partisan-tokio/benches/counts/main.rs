@@ -23,6 +23,7 @@ mod devices;
 mod harness;
 mod operations;
 mod servers;
+mod shop;
 
 use std::collections::BTreeMap;
 use std::error::Error;

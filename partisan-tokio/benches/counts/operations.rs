@@ -19,6 +19,7 @@ use crate::callgrind::start_counting;
 use crate::devices::{ByHand, Request, Typed};
 use crate::harness::{TIMEOUT, await_peers};
 use crate::servers::{AsyncEcho, Echo};
+use crate::shop::{Checkout, Order};
 
 /// How often a round repeats its operation. A multiple of [`CALLERS`].
 pub(crate) const REPETITIONS: usize = 2_048;
@@ -29,7 +30,7 @@ const STREAM_WRITE: usize = 4 << 10;
 const MESSAGE: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const NUMBER: u64 = 1_000_000;
 
-pub(crate) const OPERATIONS: [(&str, Prepare); 13] = [
+pub(crate) const OPERATIONS: [(&str, Prepare); 14] = [
     ("message", || message().boxed_local()),
     ("call-gen-server", || gen_server_call().boxed_local()),
     ("call-async-server", || async_call(1, CALLERS).boxed_local()),
@@ -37,6 +38,7 @@ pub(crate) const OPERATIONS: [(&str, Prepare); 13] = [
     ("call-typed", || typed_call().boxed_local()),
     ("call-remote", || async_call(2, CALLERS).boxed_local()),
     ("call-remote-alone", || async_call(2, 1).boxed_local()),
+    ("call-remote-order", || order_call().boxed_local()),
     ("keyed-local", || keyed_call(1, || AsyncEcho { is_awaiting: false }).boxed_local()),
     ("keyed-awaiting", || keyed_call(1, || AsyncEcho { is_awaiting: true }).boxed_local()),
     ("keyed-remote", || keyed_call(2, || AsyncEcho { is_awaiting: false }).boxed_local()),
@@ -144,6 +146,13 @@ async fn typed_call() -> Round {
     let server = async_server(1, Typed::default()).await;
     Round::of_calls(CALLERS, move |_| async move {
         server.client().heartbeat(80).await.expect("a reply");
+    })
+}
+
+async fn order_call() -> Round {
+    let server = async_server(2, Checkout).await;
+    Round::of_calls(CALLERS, move |_| async move {
+        server.client().place(Order::of_three_lines()).await.expect("a receipt");
     })
 }
 

@@ -148,27 +148,30 @@ fn streams(plan: &Plan, bench: &mut Bench) {
 
 fn head_of_line(plan: &Plan, bench: &mut Bench) {
     let mut table = Table::start(
-        "Head of line: a 64-byte ping beside a saturating stream of 64 KiB messages, us",
+        "Head of line: a 64-byte ping beside a saturating stream of 64 KiB messages, us; bare has a socket for each channel",
     );
     for (name, beside) in [
         ("idle", Beside::Idle),
         ("same channel", Beside::SameChannel),
         ("other channel", Beside::OtherChannel),
     ] {
-        let mut nodes = Vec::new();
-        let mut bare = Vec::new();
-        for _ in 0..plan.rounds {
-            nodes.extend(bench.pings_beside(beside, plan.time));
-            bare.extend(bench.bare_pings_beside(beside, plan.time));
-        }
-        let nodes = Latency::of(nodes);
-        let bare = Latency::of(bare);
+        let rounds = plan.measure(|| {
+            [bench.pings_beside(beside, plan.time), bench.bare_pings_beside(beside, plan.time)]
+        });
+        let [nodes, bare] = [0, 1].map(|carrier| {
+            Latency::of(rounds.0.iter().flat_map(|round| &round[carrier].times).copied().collect())
+        });
+        let bulk = |carrier: usize| rounds.median(|round| round[carrier].bulk_rate) / MEBIBYTE;
         table.row(&[
             text("", 13, name),
             figure("p50", 0, nodes.p50),
             figure("p99", 0, nodes.p99),
             figure("bare p50", 0, bare.p50),
             figure("bare p99", 0, bare.p99),
+            figure("p50 ratio", 2, nodes.p50 / bare.p50),
+            figure("p99 ratio", 2, nodes.p99 / bare.p99),
+            figure("bulk MiB/s", 0, bulk(0)),
+            figure("bare MiB/s", 0, bulk(1)),
         ]);
     }
 }

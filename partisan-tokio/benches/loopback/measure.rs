@@ -181,7 +181,7 @@ impl Bench {
     }
 
     /// Measures ping latencies between nodes while bulk traffic saturates the default channel.
-    pub(crate) fn pings_beside(&mut self, beside: Beside, time: Duration) -> Vec<Duration> {
+    pub(crate) fn pings_beside(&mut self, beside: Beside, time: Duration) -> Pings {
         let channel = (beside == Beside::OtherChannel).then_some(node::OTHER);
         let ping = self.lanes(channel).pinger(0);
         let stream = (beside != Beside::Idle).then(|| self.lanes(None));
@@ -189,7 +189,7 @@ impl Bench {
     }
 
     /// The same on bare streams.
-    pub(crate) fn bare_pings_beside(&mut self, beside: Beside, time: Duration) -> Vec<Duration> {
+    pub(crate) fn bare_pings_beside(&mut self, beside: Beside, time: Duration) -> Pings {
         let cell = |lanes| Cell { size: STREAM, senders: 1, lanes, time };
         let (link, mut pings) = self.bare(Framing::ByHand, cell(1));
         let (_other, mut others) = self.bare(Framing::ByHand, cell(1));
@@ -199,18 +199,21 @@ impl Bench {
         self.pings(ping, (beside != Beside::Idle).then_some(link), time)
     }
 
-    fn pings(&self, ping: impl Ping, stream: Option<impl Link>, time: Duration) -> Vec<Duration> {
+    fn pings(&self, ping: impl Ping, stream: Option<impl Link>, time: Duration) -> Pings {
         // The stream fills all queues first. Otherwise many fast pings at the start would hide the
         // slow ones.
-        let until = Instant::now() + time + time / 4;
+        let start = Instant::now();
+        let until = start + time + time / 4;
         self.runtime.block_on(async {
             let stream = stream.map(|link| tokio::spawn(send_until(link, STREAM, until)));
             tokio::time::sleep(time / 4).await;
             let times = tokio::spawn(ping_until(ping, 64, 0, until)).await;
-            if let Some(stream) = stream {
-                stream.await.expect("it ends in time");
-            }
-            times.expect("it ends in time")
+            let sent = match stream {
+                Some(stream) => stream.await.expect("it ends in time"),
+                None => 0,
+            };
+            let bulk_rate = sent as f64 * STREAM as f64 / start.elapsed().as_secs_f64();
+            Pings { times: times.expect("it ends in time"), bulk_rate }
         })
     }
 
@@ -260,6 +263,13 @@ impl Drop for Bench {
 
 /// The size in bytes of the messages that saturate a stream.
 pub(crate) const STREAM: usize = 64 << 10;
+
+/// The round-trip times of pings, and the bytes per second of the stream beside them.
+#[derive(Debug)]
+pub(crate) struct Pings {
+    pub(crate) times: Vec<Duration>,
+    pub(crate) bulk_rate: f64,
+}
 
 /// Which channel a ping uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
