@@ -72,7 +72,7 @@ fn read_all(stream: &[u8], cut: usize) -> (Vec<Frame>, Option<DecodeError>) {
     let mut frames = Vec::new();
     for piece in stream.chunks(cut) {
         buffer.extend_from_slice(piece);
-        for decoded in in_runs(Frames::take(&mut buffer, LIMIT)) {
+        for decoded in in_runs(Frames::take_detached(&mut buffer, LIMIT, 256)) {
             match decoded {
                 Ok(Decoded::Frame(frame)) => frames.push(frame),
                 Ok(_) => {}
@@ -86,12 +86,23 @@ fn read_all(stream: &[u8], cut: usize) -> (Vec<Frame>, Option<DecodeError>) {
     (frames, None)
 }
 
-/// Decodes frames, taking consecutive reliable messages for one destination together as a run.
+/// Decodes frames by the shortcuts of a driver: for calls, and for consecutive plain or reliable
+/// messages to one destination.
 fn in_runs(mut frames: Frames) -> Vec<Result<Decoded, DecodeError>> {
     let mut all = Vec::new();
     while !frames.is_empty() {
+        if let Some(call) = frames.take_call() {
+            all.push(Ok(Decoded::Frame(call.into())));
+            continue;
+        }
         let Some(run) = frames.take_reliable(3, 1 << 10) else {
             all.extend(frames.next());
+            while let Some(Ok(Decoded::Frame(Frame::App { destination, .. }))) = all.last()
+                && let Some(payload) = frames.next_for(destination)
+            {
+                let destination = destination.clone();
+                all.push(Ok(Decoded::Frame(Frame::App { destination, payload })));
+            }
             continue;
         };
         for decoded in run.frames {

@@ -125,6 +125,8 @@ pub use crate::{
 pub mod queues {
     //! The send queue of a connection, and backpressure on its senders.
 
+    #[doc(hidden)]
+    pub use crate::connections::merging::PublicationMerger;
     #[doc(inline)]
     pub use crate::{
         connections::{

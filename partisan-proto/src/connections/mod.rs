@@ -58,6 +58,7 @@ mod inputs;
 mod keep_alive;
 mod liveness;
 pub(crate) mod manager_check;
+pub(crate) mod merging;
 mod on_demand;
 mod peers;
 mod pending;

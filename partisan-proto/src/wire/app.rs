@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::varint::{put_varint, read_varint, varint_len};
+use super::varint::read_varint;
 use super::{DecodeError, ProcessAt};
 use crate::types::{Incarnation, Serial};
 
@@ -68,11 +68,12 @@ impl Destination {
     }
 
     /// How many bytes a header with this destination takes.
+    #[inline]
     pub(super) const fn header_len(&self) -> usize {
         match self {
             Self::Inbox => 1,
             Self::Name(DestinationName(bytes)) => 2 + bytes.len(),
-            Self::Process(at) => 1 + varint_len(at.birth.0) + varint_len(at.serial.0),
+            Self::Process(at) => 1 + at.encoded_len(),
         }
     }
 
@@ -102,10 +103,11 @@ pub struct AppHeader {
 /// The flags byte of a message for the inbox. Such a header has no other bytes.
 pub(super) const INBOX: u8 = 0;
 const NAMED: u8 = 1;
-const PROCESS: u8 = 2;
+pub(super) const PROCESS: u8 = 2;
 
 impl AppHeader {
     /// How many bytes the header takes.
+    #[inline]
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         self.destination.header_len()
@@ -139,10 +141,12 @@ pub(super) fn payload(rest: Bytes) -> Bytes {
 }
 
 /// Appends a header to `out`. The payload must follow it.
+#[inline]
 pub fn encode_app_header(header: &AppHeader, out: &mut Vec<u8>) {
     put_destination(&header.destination, out);
 }
 
+#[inline]
 pub(super) fn put_destination(destination: &Destination, out: &mut Vec<u8>) {
     match destination {
         Destination::Inbox => out.push(INBOX),
@@ -154,8 +158,7 @@ pub(super) fn put_destination(destination: &Destination, out: &mut Vec<u8>) {
         }
         Destination::Process(at) => {
             out.put_u8(PROCESS);
-            put_varint(at.birth.0, out);
-            put_varint(at.serial.0, out);
+            at.put(out);
         }
     }
 }

@@ -1,11 +1,16 @@
 //! The headers of calls: requests and replies.
 
+use alloc::vec::Vec;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::header::Header;
+use super::header::{Header, postcard_len};
+use super::varint::{put_varint, take_varint, varint_len};
 use super::{Frame, ProcessAt};
-use crate::types::{Duration, Failure, Incarnation, ProcessName, RequestId, Serial, TraceParent};
+use crate::types::{
+    Duration, Failure, Incarnation, ProcessName, RequestId, Serial, TraceParent, append_flat,
+};
 
 /// The [`Hello::features`](super::Hello::features) bit for deadline propagation in requests. See
 /// [`RequestHeader::with_timeout`].
@@ -25,6 +30,10 @@ const TIMED: u64 = 0x71AE;
 const TRACED: u64 = 0x71AF;
 const NUMBER_BITS: u32 = 48;
 const OWNER_BITS: u32 = 40;
+
+/// Postcard's tags for [`ServerAt::Process`], and for a reply without a failure.
+const TO_PROCESS: u8 = 0;
+const NO_FAILURE: u8 = 0;
 
 /// The maximum length of a request header: three varints, a variant tag, and a length-prefixed
 /// name. Senders subtract it from the frame limit to get the payload limit.
@@ -187,9 +196,74 @@ impl Frame {
     }
 }
 
-impl Header for RequestHeader {}
+impl Header for RequestHeader {
+    fn put_fields(&self, out: &mut Vec<u8>) {
+        put_call(self.birth, self.request, out);
+        let ServerAt::Process(server) = &self.to else { return append_flat(out, &self.to) };
+        out.push(TO_PROCESS);
+        server.put(out);
+    }
 
-impl Header for ReplyHeader {}
+    fn fields_len(&self) -> usize {
+        let server = match &self.to {
+            ServerAt::Process(server) => 1 + server.encoded_len(),
+            named => postcard_len(named),
+        };
+        call_len(self.birth, self.request) + server
+    }
+
+    #[inline]
+    fn read_usual(mut fields: &[u8]) -> Option<Self> {
+        let (birth, request) = take_call(&mut fields)?;
+        let (to, rest) = match fields {
+            [TO_PROCESS, rest @ ..] => {
+                let mut rest = rest;
+                (ServerAt::Process(ProcessAt::take(&mut rest)?), rest)
+            }
+            named => postcard::take_from_bytes(named).ok()?,
+        };
+        rest.is_empty().then_some(Self { birth, request, to })
+    }
+}
+
+impl Header for ReplyHeader {
+    fn put_fields(&self, out: &mut Vec<u8>) {
+        put_call(self.birth, self.request, out);
+        match self.failure {
+            None => out.push(NO_FAILURE),
+            Some(_) => append_flat(out, &self.failure),
+        }
+    }
+
+    fn fields_len(&self) -> usize {
+        let failure = if self.failure.is_none() { 1 } else { postcard_len(&self.failure) };
+        call_len(self.birth, self.request) + failure
+    }
+
+    #[inline]
+    fn read_usual(mut fields: &[u8]) -> Option<Self> {
+        let (birth, request) = take_call(&mut fields)?;
+        matches!(fields, [NO_FAILURE]).then(|| Self { birth, request, failure: None })
+    }
+}
+
+/// Appends the fields with which both headers begin.
+#[inline]
+fn put_call(birth: Incarnation, RequestId { owner, number }: RequestId, out: &mut Vec<u8>) {
+    ProcessAt { birth, serial: owner }.put(out);
+    put_varint(number, out);
+}
+
+#[inline]
+const fn call_len(birth: Incarnation, RequestId { owner, number }: RequestId) -> usize {
+    ProcessAt { birth, serial: owner }.encoded_len() + varint_len(number)
+}
+
+#[inline]
+fn take_call(fields: &mut &[u8]) -> Option<(Incarnation, RequestId)> {
+    let ProcessAt { birth, serial: owner } = ProcessAt::take(fields)?;
+    Some((birth, RequestId { owner, number: take_varint(fields)? }))
+}
 
 #[cfg(test)]
 mod tests {

@@ -100,6 +100,7 @@ impl Terms {
         }
     }
 
+    #[inline]
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         if self.are_none() {
             return;

@@ -18,6 +18,8 @@ use crate::types::NodeId;
 
 /// The number of bytes before a frame's body: length and kind.
 pub const FRAME_PREFIX: usize = 5;
+/// The part of the prefix that a frame's length counts.
+pub(super) const KIND_BYTES: usize = 1;
 /// The smallest limit for application frames that a node may announce.
 pub const MIN_FRAME_LIMIT: u32 = 1 << 10;
 /// The maximum length of a hello or refusal, with headroom for fields of later versions. It is
@@ -31,8 +33,8 @@ const REFUSE: u8 = 3;
 pub(super) const BROADCAST: u8 = 4;
 const RELAYED: u8 = 5;
 const SIGNAL: u8 = 6;
-const REQUEST: u8 = 7;
-const REPLY: u8 = 8;
+pub(super) const REQUEST: u8 = 7;
+pub(super) const REPLY: u8 = 8;
 pub(super) const RELIABLE: u8 = 9;
 const NEWEST: u8 = 10;
 pub(super) const COMPRESSED: u8 = 11;
@@ -128,7 +130,7 @@ impl Frame {
     /// applies to. Returns 0 for other frames.
     #[must_use]
     pub fn payload_frame_len(&self) -> usize {
-        let kind = FRAME_PREFIX - 4;
+        let kind = KIND_BYTES;
         match self {
             Self::App { destination, payload } => kind + destination.header_len() + payload.len(),
             Self::Relayed { header, payload } => kind + header.encoded_len() + payload.len(),
@@ -205,6 +207,7 @@ pub(super) enum Front {
     Incomplete(usize),
 }
 
+#[inline]
 pub(super) fn front(buffer: &[u8], limit: u32) -> Result<Front, DecodeError> {
     let Some(prefix) = buffer.first_chunk::<4>() else {
         return Ok(Front::Incomplete(FRAME_PREFIX - buffer.len()));
@@ -300,7 +303,7 @@ fn decode_body(kind: u8, mut body: Bytes) -> Result<Decoded, DecodeError> {
 fn take_header<T: Header>(body: &mut Bytes) -> Result<Box<T>, DecodeError> {
     let (header, end) = decode_header(body)?;
     body.advance(end);
-    Ok(header)
+    Ok(Box::new(header))
 }
 
 /// The kind byte of the frame at the front of `buffer`, if it has arrived.
@@ -357,6 +360,7 @@ pub fn compress_frame(encoded: &[u8], out: &mut Vec<u8>) -> bool {
 }
 
 /// Appends an application frame without its payload. The caller must append `payload` bytes next.
+#[inline]
 pub fn encode_app(header: &AppHeader, payload: usize, out: &mut Vec<u8>) {
     let length = 1 + header.encoded_len() + payload;
     // Senders have checked the frame against the peer's limit, which is below 2^32.

@@ -5,13 +5,20 @@
 //! for one receiver) is copied out of the read buffer, unless it fills a large part of that buffer.
 //! See [`detach`].
 
+use alloc::borrow::Cow;
+use core::ops::Range;
+
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::app::{INBOX, encoded_destination};
+use super::app::{INBOX, PROCESS, encoded_destination, payload};
 use super::broadcast::peek_contents;
-use super::frame::{APP, BROADCAST, COMPRESSED, Front, RELIABLE, decode_outer, front};
-use super::header::header_end;
-use super::{DecodeError, Decoded, Destination, FRAME_PREFIX, Frame, peek_kind};
+use super::frame::{
+    APP, BROADCAST, COMPRESSED, Front, RELIABLE, REPLY, REQUEST, decode_outer, front,
+};
+use super::header::{Header, decode_header, header_end};
+use super::{
+    CallFrame, DecodeError, Decoded, Destination, FRAME_PREFIX, Frame, ProcessAt, peek_kind,
+};
 use crate::types::HandlerId;
 
 /// A slice may pin a buffer of at most this many times its own length.
@@ -22,7 +29,11 @@ const MAX_PIN_RATIO: usize = 8;
 #[inline]
 #[must_use]
 pub fn detach(part: Bytes, buffer: usize) -> Bytes {
-    if part.len() < buffer / MAX_PIN_RATIO { Bytes::copy_from_slice(&part) } else { part }
+    if is_small(part.len(), buffer) { Bytes::copy_from_slice(&part) } else { part }
+}
+
+const fn is_small(part: usize, buffer: usize) -> bool {
+    part < buffer / MAX_PIN_RATIO
 }
 
 /// An iterator that decodes the complete frames of one socket read.
@@ -86,7 +97,7 @@ impl Frames {
     #[inline]
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn take_reliable(&mut self, max_frames: usize, max_bytes: usize) -> Option<ReliableRun> {
-        if self.run.is_empty() && peek_kind(&self.bytes) == Some(RELIABLE) {
+        if peek_kind(self.undecoded()) == Some(RELIABLE) {
             self.take_run(max_frames, max_bytes)
         } else {
             None
@@ -116,8 +127,7 @@ impl Frames {
     #[inline]
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn take_broadcasts(&mut self, max_frames: usize, max_bytes: usize) -> Option<BroadcastRun> {
-        let (mut bytes, (handler, mut messages)) =
-            peek_broadcast(&self.bytes).filter(|_| self.run.is_empty())?;
+        let (mut bytes, (handler, mut messages)) = peek_broadcast(self.undecoded())?;
         let mut count = 1;
         while let Some((more_bytes, (next_handler, more_messages))) =
             peek_broadcast(&self.bytes[bytes..])
@@ -131,6 +141,80 @@ impl Frames {
         }
         let frames = self.split_to(bytes);
         Some(BroadcastRun { handler, count, messages, bytes, frames })
+    }
+
+    /// Takes the next frame if it is a valid request or reply, and not compressed.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_call(&mut self) -> Option<CallFrame<'static>> {
+        match frame_at(self.undecoded())? {
+            (bytes, REQUEST) => self.take_with_header(bytes, CallFrame::Request),
+            (bytes, REPLY) => self.take_with_header(bytes, CallFrame::Reply),
+            _ => None,
+        }
+    }
+
+    #[inline]
+    fn take_with_header<H: Header>(
+        &mut self,
+        bytes: usize,
+        frame: impl FnOnce(H, Cow<'static, Bytes>) -> CallFrame<'static>,
+    ) -> Option<CallFrame<'static>> {
+        let body = &self.bytes[FRAME_PREFIX..bytes];
+        let (header, end) = decode_header(body).ok()?;
+        let payload = match is_small(bytes, self.buffer) {
+            true => Bytes::copy_from_slice(&body[end..]),
+            false => self.bytes.slice_ref(&body[end..]),
+        };
+        self.skip(bytes);
+        Some(frame(header, Cow::Owned(payload)))
+    }
+
+    /// Takes the payload of the next frame, if that is for the same receiver as the application
+    /// message that was just decoded. `destination` must be that receiver.
+    #[doc(hidden)]
+    #[inline]
+    pub fn next_for(&mut self, destination: &Destination) -> Option<Bytes> {
+        let (mut frame, _) = self.next_in_run()?;
+        frame.advance(FRAME_PREFIX + destination.header_len());
+        Some(payload(frame))
+    }
+
+    /// The bytes of the next frames. Within a run, there are none.
+    #[inline]
+    pub(crate) fn undecoded(&self) -> &[u8] {
+        if self.run.is_empty() { &self.bytes } else { &[] }
+    }
+
+    /// Whether an application message begins the next run.
+    #[inline]
+    pub(crate) fn is_at_message(&self) -> bool {
+        peek_kind(self.undecoded()) == Some(APP)
+    }
+
+    /// Takes whole frames from the front of [`Frames::undecoded`]. They pin the read buffer.
+    pub(crate) fn split_undecoded(&mut self, bytes: usize) -> Bytes {
+        self.bytes.split_to(bytes)
+    }
+
+    /// Drops whole frames. After the last one, the read buffer can be reused.
+    #[inline]
+    fn skip(&mut self, bytes: usize) {
+        match bytes == self.bytes.len() {
+            true => self.bytes = Bytes::new(),
+            false => self.bytes.advance(bytes),
+        }
+    }
+
+    /// Takes the next frame of the current run, and returns it with its kind.
+    #[inline]
+    fn next_in_run(&mut self) -> Option<(Bytes, u8)> {
+        let (bytes, kind) = frame_at(&self.run)?;
+        // Move the buffer into the last frame of a run, which avoids reference counting.
+        match bytes == self.run.len() {
+            true => Some((core::mem::take(&mut self.run), kind)),
+            false => Some((self.run.split_to(bytes), kind)),
+        }
     }
 
     fn split_to(&mut self, bytes: usize) -> Self {
@@ -163,18 +247,13 @@ impl Iterator for Frames {
         if self.run.is_empty() {
             self.run = self.next_run()?;
         }
-        let (bytes, kind) = frame_at(&self.run)?;
-        // Move the buffer into the last frame of a run, which avoids reference counting.
-        let mut body = match bytes == self.run.len() {
-            true => core::mem::take(&mut self.run),
-            false => self.run.split_to(bytes),
-        };
+        let (mut body, kind) = self.next_in_run()?;
+        body.advance(FRAME_PREFIX);
         // A fast path for the most frequent frame: an application message for the inbox.
-        let decoded = if kind == APP && bytes > FRAME_PREFIX + 1 && body[FRAME_PREFIX] == INBOX {
-            body.advance(FRAME_PREFIX + 1);
+        let decoded = if kind == APP && matches!(*body, [INBOX, _, ..]) {
+            body.advance(1);
             Ok(Decoded::Frame(Frame::App { destination: Destination::Inbox, payload: body }))
         } else {
-            body.advance(FRAME_PREFIX);
             decode_outer(kind, body, self.limit)
         };
         if decoded.is_err() {
@@ -221,6 +300,15 @@ pub struct BroadcastRun {
 fn frame_at(frames: &[u8]) -> Option<(usize, u8)> {
     let [prefix @ .., kind] = *frames.first_chunk::<FRAME_PREFIX>()?;
     Some((4 + u32::from_be_bytes(prefix) as usize, kind))
+}
+
+/// The receiver of the first frame in `frames` and the range of its payload, if it is an application
+/// message for a process.
+#[inline]
+pub(crate) fn peek_process_message(frames: &[u8]) -> Option<(ProcessAt, Range<usize>)> {
+    let (end, APP) = frame_at(frames)? else { return None };
+    let mut rest = frames.get(FRAME_PREFIX..end)?.strip_prefix(&[PROCESS])?;
+    Some((ProcessAt::take(&mut rest)?, end - rest.len()..end))
 }
 
 /// The length, target handler and message count of the first frame in `frames`, if it is a broadcast.

@@ -139,6 +139,7 @@ mod app;
 mod batch;
 mod broadcast;
 mod call;
+mod call_frame;
 mod compress;
 mod control;
 mod custom;
@@ -179,6 +180,8 @@ pub(crate) use call::FEATURE_GO_AWAY;
 pub use call::{
     FEATURE_TIMEOUTS, FEATURE_TRACES, MAX_REQUEST_HEADER, ReplyHeader, RequestHeader, ServerAt,
 };
+#[doc(hidden)]
+pub use call_frame::CallFrame;
 pub use compress::{COMPRESS_FROM, FEATURE_LZ4};
 pub use control::{
     Accept, Confirm, ControlMessage, Delta, Digest, Entry, GoodbyeReason, Gossip,
@@ -199,6 +202,7 @@ pub use frame::{
     encode_app, encode_broadcast, encode_newest, encode_relayed, encode_reliable, encode_reply,
     encode_request, missing, peek_kind,
 };
+pub(crate) use frames::peek_process_message;
 pub use frames::{BroadcastRun, Frames, ReliableRun};
 pub use hash::StableHasher;
 pub use hello::{FEATURE_TLS, Hello, Nonce, PROTOCOL_VERSION, Role, VersionRange};

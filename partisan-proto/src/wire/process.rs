@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::DecodeError;
+use super::varint::{put_varint, take_varint, varint_len};
 use crate::types::read_flat;
 use crate::types::{
     ChannelName, ExitReason, Incarnation, MonitorId, NodeId, ProcessId, ProcessName, RequestId,
@@ -155,6 +156,25 @@ pub struct ProcessAt {
 }
 
 impl ProcessAt {
+    /// Appends the same bytes as postcard would.
+    #[inline]
+    pub(super) fn put(self, out: &mut Vec<u8>) {
+        put_varint(self.birth.0, out);
+        put_varint(self.serial.0, out);
+    }
+
+    #[inline]
+    pub(super) const fn encoded_len(self) -> usize {
+        varint_len(self.birth.0) + varint_len(self.serial.0)
+    }
+
+    /// Takes what [`ProcessAt::put`] has written from the front of `rest`.
+    #[inline]
+    pub(super) fn take(rest: &mut &[u8]) -> Option<Self> {
+        let birth = Incarnation::try_from(take_varint(rest)?).ok()?;
+        Some(Self { birth, serial: Serial(take_varint(rest)?) })
+    }
+
     pub(crate) const fn of(ProcessId { birth, serial, .. }: ProcessId) -> Self {
         Self { birth, serial }
     }

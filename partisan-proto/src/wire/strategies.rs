@@ -323,7 +323,7 @@ fn acknowledgement() -> BoxedStrategy<Acknowledgement> {
     ack.boxed()
 }
 
-fn request() -> BoxedStrategy<Frame> {
+pub(super) fn request() -> BoxedStrategy<Frame> {
     let to = prop_oneof![
         process_at().prop_map(ServerAt::Process),
         process_name().prop_map(ServerAt::Name),
@@ -337,7 +337,7 @@ fn request() -> BoxedStrategy<Frame> {
         .boxed()
 }
 
-fn reply() -> BoxedStrategy<Frame> {
+pub(super) fn reply() -> BoxedStrategy<Frame> {
     let failure = prop_oneof![
         proptest::sample::select(alloc::vec![
             Failure::NoProcess,

@@ -174,14 +174,12 @@ impl Node {
         let to = to.into().id();
         self.before_sending(options).await;
         // The closure copies the payload out of the thread's buffer only if the send must wait.
-        let attempted = self.serialized(message, |payload| {
-            let payload = Payload::Borrowed(payload);
-            match self.attempt(to, payload, options) {
+        let attempted =
+            self.serialized(message, |payload| match self.attempt(to, payload, options) {
                 Ok(()) => Ok(None),
                 Err(blocked) if blocked.is_final(options) => Err(to_send_error(to, blocked)),
                 Err(_) => Ok(Some(payload.to_bytes())),
-            }
-        });
+            });
         match attempted?? {
             None => Ok(()),
             Some(payload) => self.send_when_possible(to, payload, options).await,
@@ -240,8 +238,7 @@ impl Node {
     ) -> Result<(), SendError> {
         let to = to.into().id();
         self.serialized(message, |payload| {
-            self.attempt(to, Payload::Borrowed(payload), options)
-                .map_err(|blocked| to_send_error(to, blocked))
+            self.attempt(to, payload, options).map_err(|blocked| to_send_error(to, blocked))
         })?
     }
 
@@ -344,7 +341,7 @@ impl Node {
     ) -> Result<(), SendError> {
         let sending = async {
             self.driver.after_connecting(to).await;
-            self.send_with_retries(to, payload.clone(), options).await
+            self.send_with_retries(to, Payload::Shared(&payload), options).await
         };
         let Some(deadline) = options.deadline else { return sending.await };
         let result = tokio::time::timeout(deadline, sending).await;
@@ -428,9 +425,9 @@ impl Node {
             let is_monotonic =
                 to != self.id && self.config().channels.is_monotonic(options.envelope.channel);
             let Some(deadline) = options.deadline.filter(|_| !is_monotonic) else {
-                return self.send_with_retries(to, payload, options).await;
+                return self.send_with_retries(to, Payload::Shared(&payload), options).await;
             };
-            let sending = self.send_with_retries(to, payload.clone(), options);
+            let sending = self.send_with_retries(to, Payload::Shared(&payload), options);
             match tokio::time::timeout(deadline, sending).await {
                 Ok(result) => result,
                 // The deadline has passed. A last attempt either succeeds or yields the error.
@@ -439,27 +436,38 @@ impl Node {
         })
     }
 
+    /// Like [`Node::send_bytes`] without a deadline, for a payload that has already had to wait.
+    pub(crate) async fn send_waiting(
+        &self,
+        to: NodeId,
+        payload: Payload<'_>,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        self.before_sending(options).await;
+        self.send_with_retries(to, payload, options).await
+    }
+
     async fn send_with_retries(
         &self,
         to: NodeId,
-        payload: Bytes,
+        payload: Payload<'_>,
         options: &SendOptions,
     ) -> Result<(), SendError> {
         let Envelope { channel, header, .. } = &options.envelope;
-        let share = Share::of_message(&header.destination, &payload);
+        let [start, _] = payload.parts();
+        let share = Share::of_message(&header.destination, start);
         let mut queue_position = None;
 
         loop {
             // Subscribe first, so that a change right after a failed attempt is not missed.
             let mut version = self.driver.version.subscribe();
-            match self.attempt(to, Payload::Shared(&payload), options) {
+            match self.attempt(to, payload, options) {
                 Ok(()) => return Ok(()),
                 Err(blocked) if blocked.is_final(options) => {
                     return Err(to_send_error(to, blocked));
                 }
                 Err(SendBlocked::Failed(error)) => return Err(error),
-                Err(SendBlocked::Monotonic) => match self.relay(to, payload.clone(), options).await
-                {
+                Err(SendBlocked::Monotonic) => match self.relay(to, payload, options).await {
                     // A decoded reference has fallen back to `default`, which applies backpressure.
                     Err(SendError::Command(
                         CommandError::QueueFull(_) | CommandError::LaneDown(_),
@@ -467,8 +475,8 @@ impl Node {
                     result => return result,
                 },
                 // Another node may be connected to the receiver.
-                Err(blocked) if blocked.may_relay(&payload, options) => {
-                    match self.relay(to, payload.clone(), options).await {
+                Err(blocked) if blocked.may_relay(start, options) => {
+                    match self.relay(to, payload, options).await {
                         // Join the FIFO queue of senders blocked on this hop, and retry at its
                         // head.
                         Err(SendError::Command(CommandError::QueueFull(hop)))
@@ -494,8 +502,7 @@ impl Node {
                             let mut turn = lane.queue.wait_for_capacity(share, bytes);
                             (&mut turn).await;
 
-                            let frame =
-                                Outgoing::App { header, payload: Payload::Shared(&payload) };
+                            let frame = Outgoing::App { header, payload };
                             // This fails if the lane closed during the wait. The lane then soon
                             // leaves the routes, and the next attempt picks a route afresh.
                             if self.driver.enqueue_behind_calls(&lane, frame, Admit::Always).is_ok()
@@ -532,10 +539,10 @@ impl Node {
     async fn relay(
         &self,
         to: NodeId,
-        payload: Bytes,
+        payload: Payload<'_>,
         options: &SendOptions,
     ) -> Result<(), SendError> {
-        match self.command(Command::Send(options.to_send(to, payload))).await {
+        match self.command(Command::Send(options.to_send(to, payload.to_bytes()))).await {
             Ok(_) => Ok(()),
             Err(NodeError::Command(error)) => Err(error.into()),
             Err(_) => Err(SendError::Stopped),
@@ -566,6 +573,7 @@ impl Node {
         }
     }
 
+    #[inline]
     fn attempt(
         &self,
         to: NodeId,
@@ -575,7 +583,7 @@ impl Node {
         let result = self.driver.try_send(to, &options.envelope, payload);
         // The message cannot be relayed, so request a session on demand for the retry.
         if let Err(blocked @ SendBlocked::NoSession) = &result
-            && !blocked.may_relay(payload.bytes(), options)
+            && !blocked.may_relay(payload.parts()[0], options)
         {
             self.driver.want_session(to);
         }
@@ -586,7 +594,7 @@ impl Node {
     fn serialized<T: Serialize + ?Sized, R>(
         &self,
         message: &T,
-        then: impl FnOnce(&[u8]) -> R,
+        then: impl FnOnce(Payload<'_>) -> R,
     ) -> Result<R, SendError> {
         thread_local! {
             static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
@@ -596,7 +604,12 @@ impl Node {
         let mut buffer = BUFFER.take();
         buffer.clear();
         let mut buffer = append(buffer, message).map_err(SendError::Encode)?;
-        let result = then(&buffer);
+        if buffer.len() > MAX_RETAINED_BUFFER_BYTES {
+            // The buffer would not be retained, so the send queue gets it instead of a copy.
+            buffer.shrink_to_fit();
+            return Ok(then(Payload::Shared(&buffer.into())));
+        }
+        let result = then(Payload::Borrowed(&buffer));
         buffer.clear();
         buffer.shrink_to(MAX_RETAINED_BUFFER_BYTES);
         BUFFER.set(buffer);

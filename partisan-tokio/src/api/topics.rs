@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, Stream, StreamExt};
-use partisan_proto::driver::services::{CopyWay, WaitingCopy};
+use partisan_proto::driver::services::{CopyWay, Draft, WaitingCopy};
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::topics::{
     REQUEST_PATIENCE, TOPIC_SERVER, TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal,
@@ -25,7 +25,7 @@ use tokio::task::coop;
 use tokio::time::{sleep, timeout};
 
 use super::pubsub::{Backend, PubSub};
-use crate::driver::connections::Payload;
+use crate::driver::connections::{MIN_SHARED_PAYLOAD, Payload};
 use crate::driver::sending::Envelope;
 use crate::driver::services::{PublishLock, Services};
 use crate::types::boxed::Boxed;
@@ -248,11 +248,7 @@ impl<T> Topic<T> {
 
         // Send each copy that needs no waiting, and then wait for the rest.
         let mut should_yield = draft.is_for_nobody();
-        let unsent = draft.send(|forwarder, copy| {
-            let header = AppHeader { destination: Destination::of(&forwarder.into()) };
-            let envelope = Envelope { channel: lane.channel, key: lane.key, header };
-            node.driver.try_send(forwarder.node, &envelope, Payload::Record(copy)).is_ok()
-        });
+        let unsent = send_copies(node, lane, &mut draft);
         if !unsent.is_empty() {
             sending.send_all_when_possible(node, lane, unsent).await?;
             should_yield = true;
@@ -265,6 +261,24 @@ impl<T> Topic<T> {
         }
         Ok(())
     }
+}
+
+/// Sends each copy that needs no waiting. Returns the others, each in two parts.
+fn send_copies(node: &Node, lane: Lane, draft: &mut Draft) -> Vec<(ProcessId, [Bytes; 2])> {
+    let try_send = |forwarder: ProcessId, copy: Payload<'_>| {
+        let header = AppHeader { destination: Destination::of(&forwarder.into()) };
+        let envelope = Envelope { channel: lane.channel, key: lane.key, header };
+        node.driver.try_send(forwarder.node, &envelope, copy).is_ok()
+    };
+
+    if draft.copy_len() >= MIN_SHARED_PAYLOAD {
+        let copies = draft.take_shared();
+        return copies
+            .filter(|(forwarder, copy)| !try_send(*forwarder, Payload::Parts(copy)))
+            .collect();
+    }
+    let unsent = draft.send(|forwarder, copy| try_send(forwarder, Payload::Record(copy)));
+    unsent.into_iter().map(|(forwarder, copy)| (forwarder, [copy, Bytes::new()])).collect()
 }
 
 /// A guard that notifies the topic server when a publication has been sent or abandoned.
@@ -286,7 +300,7 @@ impl PublicationGuard<'_> {
         &'a self,
         node: &'a Node,
         lane: Lane,
-        copies: Vec<(ProcessId, Bytes)>,
+        copies: Vec<(ProcessId, [Bytes; 2])>,
     ) -> Boxed<'a, Result<(), SendError>> {
         let sends =
             join_all(copies.into_iter().map(|copy| self.send_when_possible(node, lane, copy)));
@@ -312,7 +326,7 @@ impl PublicationGuard<'_> {
         &self,
         node: &Node,
         lane: Lane,
-        (forwarder, payload): (ProcessId, Bytes),
+        (forwarder, parts): (ProcessId, [Bytes; 2]),
     ) -> Result<(), SendError> {
         let driver = &node.driver;
         let copy = WaitingCopy::new(driver.clock(), self.topic, forwarder, lane);
@@ -341,8 +355,10 @@ impl PublicationGuard<'_> {
                 continue;
             }
 
-            let options = SendOptions::from_parts(lane.channel, lane.key, way == CopyWay::Relayed);
-            let mut send = pin!(node.send_bytes_to(forwarder, payload.clone(), &options));
+            let options = SendOptions::from_parts(lane.channel, lane.key, way == CopyWay::Relayed)
+                .with_destination(Destination::of(&forwarder.into()));
+            let mut send =
+                pin!(node.send_waiting(forwarder.node, Payload::Parts(&parts), &options));
             // Keep waiting on this send until the server chooses a different way.
             let attempted_way = way;
             while way == attempted_way {

@@ -1,13 +1,17 @@
 //! Topics, over loopback, and in virtual time where a test must wait.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use partisan_proto::ExitReason;
+use partisan_proto::messaging::interposition::{Passing, Verdict};
 use partisan_proto::processes::topics::{TOPIC_SERVER, TopicRefusal};
 use partisan_tokio::TopicEvent::{Message, Missed};
 use partisan_tokio::{
-    ChannelId, Config, DriverConfig, LocalCluster, Node, SimulatedNetwork, SpawnOptions,
-    TopicError, TopicEvent, WhenFull,
+    ChannelId, Config, DriverConfig, LocalCluster, Node, SendOptions, SimulatedNetwork,
+    SpawnOptions, TopicError, TopicEvent, WhenFull,
 };
 use tokio::time::timeout;
 
@@ -48,6 +52,110 @@ async fn publications_to_many_topics_in_turn_keep_their_order() {
     for reader in readers {
         reader.await.unwrap();
     }
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
+/// Nothing yields between the publications, so that they arrive in one read.
+#[tokio::test]
+async fn interleaved_publications_keep_their_order_with_messages_and_fit_a_tiny_mailbox() {
+    let (a, b) = pair().await;
+    let mut process = b.attach(SpawnOptions::default()).await.unwrap();
+    b.topic::<u32>("fed").await.unwrap().feed(process.id(), WhenFull::Miss).await.unwrap();
+    let tiny = SpawnOptions::default().mailbox(2, 1 << 20);
+    let stalled = b.topic::<u32>("stalled").await.unwrap();
+    let mut stalled = stalled.subscribe_with(WhenFull::Miss, tiny).await.unwrap();
+    let topics = [a.topic::<u32>("fed").await.unwrap(), a.topic("stalled").await.unwrap()];
+    let id = process.id();
+    let mut next = async || {
+        let input = soon(process.receive()).await.unwrap();
+        TopicEvent::<u32>::read_unnamed(input.payload().unwrap())
+    };
+
+    // The forwarder's process delivers the first publication of a feed.
+    topics[0].publish(&0).await.unwrap();
+    assert_eq!(next().await, Some(Message(0)));
+    for number in 1..=20 {
+        for topic in &topics {
+            topic.publish(&number).await.unwrap();
+        }
+        if number % 5 == 0 {
+            a.send_to(id, "plain", &SendOptions::default()).await.unwrap();
+        }
+    }
+
+    for number in 1..=20 {
+        assert_eq!(next().await, Some(Message(number)));
+        if number % 5 == 0 {
+            assert_eq!(next().await, None);
+        }
+    }
+    let mut seen = 0;
+    while seen < 20 {
+        match soon(stalled.recv()).await {
+            Some(Message(number)) => assert_eq!(number, seen + 1),
+            Some(Missed(count)) => seen += count as u32 - 1,
+            other => panic!("{other:?}"),
+        }
+        seen += 1;
+    }
+    assert_eq!(seen, 20);
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
+#[tokio::test]
+async fn messages_that_look_like_interleaved_publications_are_not_merged() {
+    let (a, b) = pair().await;
+    let mut processes = Vec::new();
+    for _ in 0..2 {
+        processes.push(b.attach(SpawnOptions::default()).await.unwrap());
+    }
+    let payload = |number| [&[0x70; 31], &b"\xffte\x01\x9d\xc4\xe7\xb1"[..], &[number]].concat();
+
+    for number in 0..10 {
+        for process in &processes {
+            let options = SendOptions::default();
+            a.send_bytes_to(process.id(), payload(number).into(), &options).await.unwrap();
+        }
+    }
+    for process in &mut processes {
+        for number in 0..10 {
+            assert_eq!(
+                soon(process.receive()).await.unwrap().payload().unwrap()[..],
+                payload(number)
+            );
+        }
+    }
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
+/// The copies fill the send queue, so some of them wait.
+#[tokio::test]
+async fn long_publications_arrive_whole_on_both_nodes_and_interposers_see_them_whole() {
+    const LENGTH: usize = 600_000;
+    let (a, b) = pair().await;
+    let topic = a.topic::<String>("t").await.unwrap();
+    let remote = b.topic::<String>("t").await.unwrap().subscribe().await.unwrap();
+    let mut subscribers = [remote, topic.subscribe().await.unwrap()];
+    let texts = ["a", "b", "c", "d"].map(|letter| letter.repeat(LENGTH));
+    let seen = Arc::new(AtomicUsize::new(0));
+
+    for _ in 0..2 {
+        for text in &texts {
+            topic.publish(text).await.unwrap();
+        }
+        for subscriber in &mut subscribers {
+            for text in &texts {
+                assert!(soon(subscriber.recv()).await == Some(Message(text.clone())));
+            }
+        }
+
+        let seen = Arc::clone(&seen);
+        a.interpose("counts", move |passing: &Passing<'_>| {
+            seen.fetch_add(usize::from(passing.payload.len() > LENGTH), Relaxed);
+            Verdict::Pass
+        });
+    }
+    assert_eq!(seen.load(Relaxed), texts.len());
     tokio::join!(a.shutdown(), b.shutdown());
 }
 

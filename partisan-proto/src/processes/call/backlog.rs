@@ -8,6 +8,7 @@
 //! Calls whose timeout is clearly longer than the missed one are neither paced nor shed, because
 //! they may be a burst that drains in time and only hurts callers with short timeouts.
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -25,7 +26,7 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{
     Duration, Failure, Incarnation, Instant, NodeId, ReplyTo, RequestId, Serial, TraceParent,
 };
-use crate::wire::{Frame, ProcessMessage, ReplyHeader, RequestHeader, ServerAt};
+use crate::wire::{CallFrame, Frame, ProcessMessage, ReplyHeader, RequestHeader, ServerAt};
 
 /// The queue position of the reply to a probe. That reply overtakes all other frames and ignores
 /// the pacing window, because two overloaded nodes could otherwise deadlock.
@@ -195,32 +196,40 @@ impl Outgoing {
 
     /// Builds the frame. `timeout` is the remaining time that a request carries; the outer `None`
     /// means that the peer cannot read it. `has_trace` says whether the peer reads trace contexts.
-    pub(super) fn to_frame(&self, timeout: Option<Option<Duration>>, has_trace: bool) -> Frame {
+    #[inline]
+    pub(super) fn to_frame(
+        &self,
+        timeout: Option<Option<Duration>>,
+        has_trace: bool,
+    ) -> CallFrame<'_> {
         let ReplyTo { birth, request, .. } = self.address;
-        let reply = |failure, payload| Frame::Reply {
-            header: Box::new(ReplyHeader { birth, request, failure }),
-            payload,
-        };
+        let reply =
+            |failure, payload| CallFrame::Reply(ReplyHeader { birth, request, failure }, payload);
 
-        match self.message.clone() {
-            CallMessage::Request(to, mut payload) => {
-                let mut header = RequestHeader { birth, request, to };
+        match &self.message {
+            CallMessage::Request(to, payload) => {
+                let mut header = RequestHeader { birth, request, to: to.clone() };
                 if let Some(timeout) = timeout {
                     header = header.with_timeout(timeout);
                 }
                 // The trace context is at the end of the payload. Remove it unless the peer reads
                 // it and the header can flag it.
+                let mut payload = Cow::Borrowed(payload);
                 if self.wait.is_traced && !(has_trace && header.mark_trace()) {
-                    payload.truncate(payload.len().saturating_sub(TraceParent::LENGTH));
+                    let length = payload.len().saturating_sub(TraceParent::LENGTH);
+                    payload.to_mut().truncate(length);
                 }
-                Frame::Request { header: Box::new(header), payload }
+                CallFrame::Request(header, payload)
             }
-            CallMessage::Reply(Ok(payload)) => reply(None, payload),
-            CallMessage::Reply(Err(failure)) => reply(Some(failure), Bytes::new()),
+            CallMessage::Reply(Ok(payload)) => reply(None, Cow::Borrowed(payload)),
+            CallMessage::Reply(Err(failure)) => reply(Some(failure.clone()), Cow::default()),
             CallMessage::Abandon => {
-                Frame::Signal(Box::new(ProcessMessage::Abandon { birth, request }))
+                CallFrame::Other(Frame::Signal(Box::new(ProcessMessage::Abandon {
+                    birth,
+                    request,
+                })))
             }
-            CallMessage::Follower(follower) => follower.frame,
+            CallMessage::Follower(follower) => CallFrame::Other(follower.frame.clone()),
         }
     }
 }
@@ -254,8 +263,9 @@ impl Backlog {
             let followers = queue.messages.iter().filter(|(_, waiting)| follows(waiting));
             places.extend(followers.map(|(position, _)| (*route, *position)));
         }
-        let take =
-            |(route, position)| Some((route, self.remove(route, position)?.to_frame(None, false)));
+        let take = |(route, position)| {
+            Some((route, self.remove(route, position)?.to_frame(None, false).into()))
+        };
         places.into_iter().filter_map(take).collect()
     }
 

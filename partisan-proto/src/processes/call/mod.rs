@@ -147,7 +147,7 @@ use crate::types::{
     CallError, ChannelId, CommandError, ConnectionId, Duration, Failure, Instance, Instant, NodeId,
     ReplyTo, Serial, TraceParent,
 };
-use crate::wire::{Destination, Frame, ServerAt};
+use crate::wire::{CallFrame, Destination, Frame, ServerAt};
 pub(crate) use class::CallClass;
 
 /// What `Calls` needs from a node. The methods only do I/O and lookups; `Calls` makes all
@@ -257,6 +257,17 @@ pub trait CallDriver {
     /// After [`CommandError::QueueFull`] and [`CommandError::Partitioned`] the frame waits for
     /// [`Calls::flush`]. All other errors are final.
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError>;
+
+    /// Like [`CallDriver::send`]. A driver that encodes the frame at once implements this, and
+    /// saves two allocations.
+    #[doc(hidden)]
+    fn send_borrowed(
+        &mut self,
+        route: CallRoute,
+        frame: CallFrame<'_>,
+    ) -> Result<(), CommandError> {
+        self.send(route, frame.into())
+    }
 
     /// Called when a frame enters the backlog, or when queued frames can be sent again: see
     /// [`CallTable::blocked_routes`].

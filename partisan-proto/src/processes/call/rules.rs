@@ -20,7 +20,7 @@ use crate::types::{
     CallError, CommandError, ConnectionId, ExitReason, Failure, Incarnation, Instance, Instant,
     NodeId, ProcessId, ReplyTo, RequestId, Serial,
 };
-use crate::wire::{Frame, ReplyHeader, RequestHeader, ServerAt};
+use crate::wire::{CallFrame, Frame, ReplyHeader, RequestHeader, ServerAt};
 
 /// The call protocol, applied to the table of a driver.
 #[derive(Debug)]
@@ -416,7 +416,7 @@ impl<D: CallDriver> Calls<D> {
             return self.defer(route, outgoing);
         }
 
-        match self.0.send(route, frame) {
+        match self.0.send_borrowed(route, frame) {
             Ok(()) => self.on_request_sent(route, address),
             Err(error) if is_temporary(&error) => self.defer(route, outgoing),
             Err(CommandError::NoSuchConnection(_)) => self.fail_unsent(route, &outgoing),
@@ -628,12 +628,12 @@ impl<D: CallDriver> Calls<D> {
 
     /// Builds the frame for a message. A request carries its remaining time and its trace context
     /// if the peer supports them.
-    pub(super) fn frame(
+    pub(super) fn frame<'a>(
         &self,
         peer: NodeId,
-        outgoing: &Outgoing,
+        outgoing: &'a Outgoing,
         now: impl FnOnce() -> Instant,
-    ) -> Frame {
+    ) -> CallFrame<'a> {
         let is_request = matches!(outgoing.message, CallMessage::Request(..));
         let has_time = is_request && self.0.reads_timeouts(peer);
         let has_trace = outgoing.wait.is_traced && self.0.reads_traces(peer);
@@ -646,7 +646,7 @@ impl<D: CallDriver> Calls<D> {
         let address = outgoing.address;
         let message = &outgoing.message;
         let frame = self.frame(route.peer, outgoing, || self.0.now());
-        let mut sent = self.0.send(route, frame);
+        let mut sent = self.0.send_borrowed(route, frame);
 
         // If a reply is too large, the caller gets a failure instead.
         let is_reply = matches!(message, CallMessage::Reply(_));
@@ -655,7 +655,7 @@ impl<D: CallDriver> Calls<D> {
                 Outgoing::exempt(address, CallMessage::Reply(Err(Failure::AnswerTooLarge)));
             let timeout = None;
             let has_trace = false;
-            sent = self.0.send(route, failure.to_frame(timeout, has_trace));
+            sent = self.0.send_borrowed(route, failure.to_frame(timeout, has_trace));
         }
 
         match sent {

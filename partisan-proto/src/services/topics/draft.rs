@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::mem;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use serde::Serialize;
 
 use super::messages::Stamp;
@@ -14,6 +14,10 @@ use crate::types::{CommandError, Duration, Instant, ProcessId};
 
 /// The capacity, in bytes, that a draft keeps for its next publication.
 const MAX_RETAINED_BYTES: usize = 4 << 10;
+
+/// How many bytes of its event a shared copy has in its first part. That part then suffices to
+/// recognize a publication.
+const UNSHARED_BYTES: usize = 16;
 
 /// A publication that the driver sends itself, bypassing the server's mailbox. See
 /// [`TopicServer::begin_publication`](super::TopicServer::begin_publication).
@@ -74,6 +78,31 @@ impl Draft {
             self.bytes = Vec::new();
         }
         unsent
+    }
+
+    /// The length of each copy, in bytes.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn copy_len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Takes the copies, in place of [`Draft::send`]. Each has two parts, and all of them share the
+    /// memory of the second one.
+    #[doc(hidden)]
+    pub fn take_shared(&mut self) -> impl Iterator<Item = (ProcessId, [Bytes; 2])> {
+        let mut bytes = mem::take(&mut self.bytes);
+        // A send queue counts only the length, and the vector may have doubled.
+        bytes.shrink_to_fit();
+        let mut event = Bytes::from(bytes);
+        event.advance(record::HEAD.min(event.len()));
+        let length = event.len();
+        let start = event.split_to(UNSHARED_BYTES.min(length));
+
+        self.copies.drain(..).map(move |(forwarder, stamp)| {
+            let first = [&record::head(stamp, length)[..], &start].concat();
+            (forwarder, [first.into(), event.clone()])
+        })
     }
 }
 

@@ -50,6 +50,22 @@ fn publication(stamp: Stamp, message: &impl Serialize) -> Bytes {
     draft.send(|_, _| false).remove(0).1
 }
 
+#[test]
+fn shared_copies_have_the_same_bytes_and_one_buffer() {
+    let message = "x".repeat(1_000);
+    let mut draft = Draft::default();
+    draft.write(&topic("t"), &message).unwrap();
+    draft.copies.extend([1, 2].map(|number| (process(number, 1), stamp(7, number))));
+
+    let copies = Vec::from_iter(draft.take_shared().map(|(_, parts)| parts));
+    for ([start, rest], number) in copies.iter().zip(1..) {
+        assert_eq!([&start[..], rest].concat(), publication(stamp(7, number), &message));
+        assert!(crate::interface::declaration::is_publication(start));
+        assert_eq!(rest.as_ptr(), copies[0][1].as_ptr());
+    }
+    assert_eq!(copies.len(), 2);
+}
+
 /// A forwarder on node 1 whose subscribers have the serials 7, 8 and so on.
 struct Delivery {
     forwarder: Forwarder,

@@ -67,7 +67,7 @@ impl EventLoop {
     /// Handles the next request that the core has held during the startup.
     pub(crate) fn serve_held_call(&mut self) {
         if let Some((route, frame)) = self.core.take_held_call() {
-            on_frame(CallAdapter::new(&self.driver), route, frame);
+            on_frame(CallAdapter::new(&self.driver), route, frame.into());
         }
     }
 
@@ -138,7 +138,7 @@ impl EventLoop {
         let route = CallRoute { peer: lane.peer, connection };
         if let Some(frame) = self.core.hold_call(self.now, HELD_CALL, (route, frame), &mut self.out)
         {
-            on_frame(self.adapter(), route, frame);
+            on_frame(self.adapter(), route, frame.into());
         }
         Some(Event::Heard { connection })
     }

@@ -28,7 +28,7 @@ use partisan_proto::driver::call::{
 };
 use partisan_proto::interface::ProcessAct;
 use partisan_proto::types::{CallError, Failure, ReplyTo, Serial, TraceParent};
-use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
+use partisan_proto::wire::{CallFrame, Frame, ProcessMessage, ServerAt};
 
 pub(crate) use self::in_loop::{Ended, HELD_CALL, is_call_event};
 pub(crate) use self::pending::{Outcome, PendingCall};
@@ -47,13 +47,13 @@ impl Driver {
     pub(crate) fn on_call_frame(
         self: &Arc<Self>,
         from: &Connection,
-        frame: Frame,
+        frame: CallFrame<'_>,
     ) -> Option<Frame> {
         // The event loop dispatches the requests for reserved functions.
-        if let Frame::Request { header, .. } = &frame
+        if let CallFrame::Request(header, _) = &frame
             && matches!(&header.to, ServerAt::Function(name) if name.is_reserved())
         {
-            return Some(frame);
+            return Some(frame.into());
         }
 
         let mut frame = Some(frame);
@@ -64,7 +64,7 @@ impl Driver {
                 on_frame(CallAdapter::new(self), route, frame);
             }
         });
-        frame
+        frame.map(Frame::from)
     }
 
     /// Like [`Driver::enqueue`], but the frame does not overtake calls blocked on its lane.
@@ -76,11 +76,22 @@ impl Driver {
         admit: Admit,
     ) -> Result<bool, EnqueueError> {
         // Usually no call is blocked on the lane, and the frame is queued directly.
-        let peer_lane = if lane.queue.has_calls_waiting() { lane.lane() } else { None };
-        let Some(PeerLane { peer, .. }) = peer_lane else {
+        match lane.queue.has_calls_waiting() {
+            false => self.enqueue(lane, outgoing, admit),
+            true => self.follow_calls(lane, outgoing, admit),
+        }
+    }
+
+    #[cold]
+    fn follow_calls(
+        self: &Arc<Self>,
+        lane: &Arc<Connection>,
+        outgoing: Outgoing<'_>,
+        admit: Admit,
+    ) -> Result<bool, EnqueueError> {
+        let (Some(PeerLane { peer, .. }), Some(frame)) = (lane.lane(), outgoing.to_frame()) else {
             return self.enqueue(lane, outgoing, admit);
         };
-        let Some(frame) = outgoing.to_frame() else { return self.enqueue(lane, outgoing, admit) };
 
         let share = outgoing.share();
         let bytes = follower_bytes(&frame);
@@ -223,17 +234,19 @@ impl SharedCallers for Driver {
 }
 
 /// Dispatches a call frame to the core's handler for it.
-fn on_frame(adapter: CallAdapter<'_>, route: CallRoute, frame: Frame) {
+fn on_frame(adapter: CallAdapter<'_>, route: CallRoute, frame: CallFrame<'_>) {
     match frame {
-        Frame::Request { header, payload } => Calls(adapter).on_request(route, *header, payload),
-        Frame::Reply { header, payload } => {
-            Calls(adapter.of(header.request)).on_reply(route, *header, payload);
+        CallFrame::Request(header, payload) => {
+            Calls(adapter).on_request(route, header, payload.into_owned());
         }
-        Frame::Signal(message) => {
+        CallFrame::Reply(header, payload) => {
+            Calls(adapter.of(header.request)).on_reply(route, header, payload.into_owned());
+        }
+        CallFrame::Other(Frame::Signal(message)) => {
             if let ProcessMessage::Abandon { birth, request } = *message {
                 Calls(adapter).on_abandon(route.peer, birth, request);
             }
         }
-        _ => {}
+        CallFrame::Other(_) => {}
     }
 }

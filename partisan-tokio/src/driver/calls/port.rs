@@ -14,7 +14,7 @@ use partisan_proto::interface::{Lane, Request, Servant};
 use partisan_proto::types::{
     CallError, ConnectionId, Failure, Instance, ReplyTo, RequestId, Serial, TraceParent,
 };
-use partisan_proto::wire::{Destination, Frame, ServerAt};
+use partisan_proto::wire::{CallFrame, Destination, Frame, ServerAt};
 use partisan_proto::{Action, ChannelId, CommandError, Instant, NodeId, Signal};
 
 use super::shard::{OutcomeSender, Shard};
@@ -232,6 +232,14 @@ impl CallDriver for CallAdapter<'_> {
     }
 
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {
+        self.send_borrowed(route, frame.into())
+    }
+
+    fn send_borrowed(
+        &mut self,
+        route: CallRoute,
+        frame: CallFrame<'_>,
+    ) -> Result<(), CommandError> {
         let closed = || CommandError::NoSuchConnection(route.connection);
         let loaded = self.driver.published.load();
         let published = self.routes.unwrap_or(&loaded);
@@ -246,12 +254,16 @@ impl CallDriver for CallAdapter<'_> {
             return Err(CommandError::PayloadTooLarge { bytes, most: max_frame });
         }
 
+        let outgoing = match &frame {
+            CallFrame::Other(other) => Outgoing::Frame(other),
+            call => Outgoing::Call(call),
+        };
         // A non-call frame that was queued behind blocked calls has already reserved its capacity.
-        let share = Share::of(&frame);
+        let share = outgoing.share();
         let admit = if share == Share::Calls { Admit::IfRoom } else { Admit::Always };
-        let queued = self.driver.enqueue(connection, Outgoing::Frame(&frame), admit);
-        if admit == Admit::Always {
-            connection.queue.update(|shares| shares.release(share, follower_bytes(&frame)));
+        let queued = self.driver.enqueue(connection, outgoing, admit);
+        if let (Admit::Always, CallFrame::Other(follower)) = (admit, &frame) {
+            connection.queue.update(|shares| shares.release(share, follower_bytes(follower)));
         }
 
         match queued {

@@ -4,11 +4,11 @@ use std::io::IoSlice;
 
 use bytes::Bytes;
 use partisan_proto::driver::queues::RecordFrame;
-use partisan_proto::wire::{self, AppHeader, Frame};
+use partisan_proto::wire::{self, AppHeader, CallFrame, Frame};
 use tokio::time::{Duration, Instant};
 
 /// Payloads of this many bytes or more are shared instead of copied.
-const MIN_SHARED_PAYLOAD: usize = 16 << 10;
+pub(crate) const MIN_SHARED_PAYLOAD: usize = 16 << 10;
 /// The maximum number of slices in one vectored write. Linux allows 1,024.
 pub(crate) const MAX_SLICES: usize = 64;
 /// The maximum capacity, in bytes, that a buffer retains while traffic is low.
@@ -26,17 +26,24 @@ pub(crate) enum Payload<'a> {
     Record(&'a [u8]),
     /// Is shared instead of copied if it is large.
     Shared(&'a Bytes),
+    /// A first part that is copied, and a second one that is treated like `Shared`.
+    Parts(&'a [Bytes; 2]),
 }
 
-impl Payload<'_> {
-    pub(crate) fn len(&self) -> usize {
-        self.bytes().len()
+impl<'a> Payload<'a> {
+    #[inline]
+    pub(crate) fn len(self) -> usize {
+        let [start, rest] = self.parts();
+        start.len() + rest.len()
     }
 
-    pub(crate) fn bytes(&self) -> &[u8] {
+    /// The bytes in two slices. The first one suffices to classify the message.
+    #[inline]
+    pub(crate) fn parts(self) -> [&'a [u8]; 2] {
         match self {
-            Self::Borrowed(bytes) | Self::Record(bytes) => bytes,
-            Self::Shared(bytes) => bytes,
+            Self::Borrowed(bytes) | Self::Record(bytes) => [bytes, &[]],
+            Self::Shared(bytes) => [bytes, &[]],
+            Self::Parts([start, rest]) => [start, rest],
         }
     }
 
@@ -44,6 +51,7 @@ impl Payload<'_> {
         match self {
             Self::Borrowed(bytes) | Self::Record(bytes) => Bytes::copy_from_slice(bytes),
             Self::Shared(bytes) => bytes.clone(),
+            Self::Parts(_) => self.parts().concat().into(),
         }
     }
 }
@@ -90,7 +98,19 @@ impl Batch {
                 wire::encode_request(header, payload.len(), &mut self.copied);
                 self.put_payload(Payload::Shared(payload));
             }
-            _ => {
+            Frame::Reply { header, payload } => {
+                wire::encode_reply(header, payload.len(), &mut self.copied);
+                self.put_payload(Payload::Shared(payload));
+            }
+            Frame::Reliable { header, payload } => {
+                wire::encode_reliable(header, payload.len(), &mut self.copied);
+                self.put_payload(Payload::Shared(payload));
+            }
+            Frame::Newest { header, payload } => {
+                wire::encode_newest(header, payload.len(), &mut self.copied);
+                self.put_payload(Payload::Shared(payload));
+            }
+            Frame::Hello(_) | Frame::Control(_) | Frame::Refuse(_) | Frame::Signal(_) => {
                 // Keep a hello that offers TLS: the writer must decide on the upgrade after it.
                 if let Frame::Hello(hello) = frame {
                     self.hello = (hello.features & wire::FEATURE_TLS != 0).then(|| hello.clone());
@@ -101,6 +121,13 @@ impl Batch {
         }
     }
 
+    #[inline]
+    pub(crate) fn put_call(&mut self, frame: &CallFrame<'_>) {
+        let rest = frame.encode_start(&mut self.copied);
+        self.put_payload(Payload::Shared(rest));
+    }
+
+    #[inline]
     pub(crate) fn put_app(&mut self, header: &AppHeader, payload: Payload<'_>) {
         if let Payload::Record(record) = payload {
             self.frames += u32::from(self.records.put(header, record, &mut self.copied));
@@ -116,20 +143,30 @@ impl Batch {
     }
 
     /// Appends the payload of a frame, or a whole encoded frame.
+    #[inline]
     fn put_payload(&mut self, payload: Payload<'_>) {
         self.frames += 1;
         match payload {
-            Payload::Shared(bytes) if bytes.len() >= MIN_SHARED_PAYLOAD => {
-                self.shared.push((self.copied.len(), bytes.clone()));
-                self.shared_bytes += bytes.len();
-                // Later records must not be coalesced into a frame that precedes this payload.
-                self.records = RecordFrame::default();
-            }
-            Payload::Shared(bytes) => self.copied.extend_from_slice(bytes),
             Payload::Borrowed(bytes) | Payload::Record(bytes) => {
                 self.copied.extend_from_slice(bytes)
             }
+            Payload::Shared(bytes) => self.put_shared(bytes),
+            Payload::Parts([start, rest]) => {
+                self.copied.extend_from_slice(start);
+                self.put_shared(rest);
+            }
         }
+    }
+
+    #[inline]
+    fn put_shared(&mut self, bytes: &Bytes) {
+        if bytes.len() < MIN_SHARED_PAYLOAD {
+            return self.copied.extend_from_slice(bytes);
+        }
+        self.shared.push((self.copied.len(), bytes.clone()));
+        self.shared_bytes += bytes.len();
+        // Later records must not be coalesced into a frame that precedes this payload.
+        self.records = RecordFrame::default();
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
@@ -226,7 +263,8 @@ impl Batch {
 
 #[cfg(test)]
 mod tests {
-    use partisan_proto::wire::{Destination, MIN_FRAME_LIMIT};
+    use partisan_proto::types::{Incarnation, RequestId, Serial};
+    use partisan_proto::wire::{Destination, MIN_FRAME_LIMIT, ReplyHeader};
 
     use super::*;
 
@@ -266,6 +304,26 @@ mod tests {
                 assert!(batch.is_empty());
             }
         }
+    }
+
+    #[test]
+    fn a_long_reply_and_a_long_publication_are_not_copied() {
+        let long = Bytes::from(vec![7; MIN_SHARED_PAYLOAD]);
+        let request = RequestId { owner: Serial(1), number: 2 };
+        let header = ReplyHeader { birth: Incarnation(1), request, failure: None }.into();
+        let reply = Frame::Reply { header, payload: long.clone() };
+        let parts = [Bytes::from_static(b"start"), long];
+        let whole = Frame::App { destination: Destination::Inbox, payload: parts.concat().into() };
+
+        let mut batch = Batch::default();
+        batch.put_frame(&reply);
+        batch.put_call(&reply.clone().into());
+        batch.put_app(&AppHeader::default(), Payload::Parts(&parts));
+        assert_eq!((batch.frames(), batch.shared_bytes), (3, 3 * MIN_SHARED_PAYLOAD));
+
+        let mut expected = Vec::new();
+        [&reply, &reply, &whole].iter().for_each(|frame| wire::encode(frame, &mut expected));
+        assert!(written(&mut batch, 10_000) == expected);
     }
 
     #[test]

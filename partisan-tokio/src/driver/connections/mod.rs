@@ -12,11 +12,10 @@ mod queue;
 mod read_buffer;
 mod reader;
 mod runs;
-mod scattered;
 mod serve;
 mod writer;
 
-pub(crate) use batch::Payload;
+pub(crate) use batch::{MIN_SHARED_PAYLOAD, Payload};
 pub(crate) use queue::{Admit, EnqueueError, Outgoing};
 pub(crate) use runs::MAX_QUEUED_RUN_MESSAGES;
 pub(crate) use serve::serve;

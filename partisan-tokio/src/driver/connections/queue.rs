@@ -15,7 +15,7 @@ use parking_lot::MutexGuard;
 use partisan_proto::Instant;
 use partisan_proto::driver::queues::{LaneShares, QueueGauge, QueueLimits, Room, Share};
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::wire::{self, AppHeader, COMPRESS_FROM, FRAME_PREFIX, Frame};
+use partisan_proto::wire::{self, AppHeader, COMPRESS_FROM, CallFrame, FRAME_PREFIX, Frame};
 use tokio::sync::Notify;
 
 use super::Connection;
@@ -27,8 +27,10 @@ use crate::types::sync::Mutex;
 pub(crate) enum Outgoing<'a> {
     /// An application message.
     App { header: &'a AppHeader, payload: Payload<'a> },
-    /// A frame of the core, or of a call.
+    /// A frame of the core.
     Frame(&'a Frame),
+    /// A request or a reply.
+    Call(&'a CallFrame<'a>),
     /// An encoded frame with a payload.
     Encoded(&'a Bytes, Share),
 }
@@ -37,7 +39,7 @@ impl Outgoing<'_> {
     const fn has_payload(&self) -> bool {
         match self {
             Self::Frame(frame) => frame.has_payload(),
-            Self::App { .. } | Self::Encoded(..) => true,
+            Self::App { .. } | Self::Call(_) | Self::Encoded(..) => true,
         }
     }
 
@@ -45,8 +47,9 @@ impl Outgoing<'_> {
     pub(crate) fn share(&self) -> Share {
         match self {
             Self::App { header, payload } => {
-                Share::of_message(&header.destination, payload.bytes())
+                Share::of_message(&header.destination, payload.parts()[0])
             }
+            Self::Call(_) => Share::Calls,
             Self::Frame(frame) => Share::of(frame),
             Self::Encoded(_, share) => *share,
         }
@@ -197,6 +200,7 @@ impl Queue {
             }
             _ if was_full && admit == Admit::IfRoom => return Err(EnqueueError::Full),
             Outgoing::App { header, payload } => app.put_app(header, payload),
+            Outgoing::Call(frame) => app.put_call(frame),
             Outgoing::Encoded(encoded, _) => app.put_encoded(encoded),
             Outgoing::Frame(frame) if frame.has_payload() => app.put_frame(frame),
             Outgoing::Frame(frame) => {
@@ -400,16 +404,28 @@ impl Drop for CapacityWait<'_> {
 
 impl Connection {
     /// Like [`Queue::enqueue`], but compresses the frame if that was negotiated and saves bytes.
+    #[inline]
     pub(crate) fn compress_and_enqueue(
         &self,
         outgoing: Outgoing<'_>,
         admit: Admit,
     ) -> Result<bool, EnqueueError> {
         let agreed = self.lane.get().is_some_and(|(_, params)| params.compressed);
-        if agreed && let Some(encoded) = compressed(&outgoing) {
-            return self.queue.enqueue(Outgoing::Encoded(&encoded, outgoing.share()), admit);
+        match agreed {
+            true => self.enqueue_compressed(outgoing, admit),
+            false => self.queue.enqueue(outgoing, admit),
         }
-        self.queue.enqueue(outgoing, admit)
+    }
+
+    fn enqueue_compressed(
+        &self,
+        outgoing: Outgoing<'_>,
+        admit: Admit,
+    ) -> Result<bool, EnqueueError> {
+        let Some(encoded) = compressed(&outgoing) else {
+            return self.queue.enqueue(outgoing, admit);
+        };
+        self.queue.enqueue(Outgoing::Encoded(&encoded, outgoing.share()), admit)
     }
 }
 
@@ -418,19 +434,24 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
     let bytes = match outgoing {
         Outgoing::App { header, payload } => FRAME_PREFIX + header.encoded_len() + payload.len(),
         Outgoing::Frame(frame) => frame.payload_frame_len(),
+        Outgoing::Call(frame) => frame.payload_frame_len(),
         Outgoing::Encoded(..) => 0,
     };
     if bytes < COMPRESS_FROM {
         return None;
     }
 
-    // For `Outgoing::Frame`, `bytes` excludes the length prefix.
+    // Except for `Outgoing::App`, `bytes` excludes the length prefix.
     let mut encoded = Vec::with_capacity(FRAME_PREFIX + bytes);
     let mut out = Vec::new();
     match outgoing {
         Outgoing::App { header, payload } => {
             wire::encode_app(header, payload.len(), &mut encoded);
-            encoded.extend_from_slice(payload.bytes());
+            payload.parts().iter().for_each(|part| encoded.extend_from_slice(part));
+        }
+        Outgoing::Call(frame) => {
+            let rest = frame.encode_start(&mut encoded);
+            encoded.extend_from_slice(rest);
         }
         Outgoing::Frame(frame) => wire::encode(frame, &mut encoded),
         Outgoing::Encoded(..) => {}

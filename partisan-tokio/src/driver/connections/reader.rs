@@ -4,21 +4,27 @@
 //! frames go to the event loop. The core's [`ReceiveOrder`] chooses the path for each frame, so
 //! that the two paths never reorder messages. When a mailbox or the event loop is full, the reader
 //! waits, which applies backpressure to the peer through TCP.
+//!
+//! While publications for many topics arrive and the socket has more data, the reader reads ahead, so
+//! that the core's [`PublicationMerger`] can merge those of each topic. A connection that keeps up
+//! delivers after each read, and adds no latency.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io;
+use std::ops::ControlFlow;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
+use std::{io, mem};
 
+use bytes::Bytes;
 use partisan_proto::driver::fast_path::{ReceiveOrder, ReceivePath, may_be_held};
 use partisan_proto::driver::mailbox::{Arrival, Patience};
-use partisan_proto::driver::queues::HEARD_EVERY;
+use partisan_proto::driver::queues::{HEARD_EVERY, PublicationMerger};
 use partisan_proto::types::{CloseReason, DecodeError, TlsError};
 use partisan_proto::wire::{
-    self, BroadcastMessage, ControlMessage, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT,
-    ReliableRun,
+    self, BroadcastMessage, CallFrame, ControlMessage, Decoded, Destination, Frame, Frames, Hello,
+    MIN_FRAME_LIMIT, ReliableRun,
 };
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Duration, Instant, Sleep, sleep_until};
@@ -26,7 +32,6 @@ use tokio::time::{Duration, Instant, Sleep, sleep_until};
 use super::pipelining::Pipeline;
 use super::read_buffer::{MAX_SPARES, ReadBuffer};
 use super::runs::{forward_batch, forward_broadcasts, forward_run, take_broadcasts, take_run};
-use super::scattered::{ends_interleaved, sort_by_forwarder};
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
 use crate::driver::messaging::mailbox::MailboxQueue;
@@ -47,7 +52,9 @@ pub(crate) struct Reader {
     frames: Frames,
     /// Messages that are not delivered yet.
     arrived: VecDeque<Arrived>,
-    /// How many reads' messages are held back for batching: see [`scattered`](super::scattered).
+    /// Publications that are not delivered yet. They have arrived after all of `arrived`.
+    publications: PublicationMerger,
+    /// How many reads' publications are held back for merging.
     reads_ahead: usize,
     order: ReceiveOrder,
     /// Whether fast-path messages have arrived since the last liveness report to the core.
@@ -77,6 +84,15 @@ struct Burst {
     pipeline: Pipeline,
 }
 
+/// What remains to be done for the frame of a call.
+enum AfterCall {
+    Nothing,
+    /// More frames follow this request, so yield now and then to let the servers reply.
+    Pipeline,
+    /// Only the event loop can handle the frame.
+    PassToLoop(Box<Frame>),
+}
+
 impl Burst {
     /// Whether to yield to the receivers before reading more. A single message never qualifies,
     /// because the receiver's reply would then have to wait for this task to run again.
@@ -92,6 +108,7 @@ impl Reader {
             burst: Burst::default(),
             frames: Frames::default(),
             arrived: VecDeque::new(),
+            publications: PublicationMerger::default(),
             reads_ahead: 0,
             order: ReceiveOrder::default(),
             has_unreported_traffic: false,
@@ -125,7 +142,7 @@ impl Reader {
                 self.report_heard(connection, driver);
             }
 
-            if self.burst.is_long() && self.arrived.is_empty() {
+            if self.burst.is_long() && self.publications.is_empty() {
                 // Let receivers handle the messages while they are in the CPU cache.
                 self.burst = Burst::default();
                 tokio::task::yield_now().await;
@@ -149,15 +166,15 @@ impl Reader {
         }
     }
 
-    /// Tries to read more without blocking while messages are held back for batching. If no data is
-    /// ready, delivers those messages.
+    /// Tries to read more without blocking while publications are held back for merging. If no data
+    /// is ready, delivers them.
     async fn read_ahead(
         &mut self,
         connection: &Connection,
         from: &mut (impl AsyncRead + Unpin),
         driver: &Driver,
     ) -> Result<Poll<io::Result<usize>>, CloseReason> {
-        if self.arrived.is_empty() {
+        if self.publications.is_empty() {
             return Ok(Poll::Pending);
         }
         let bytes = &mut self.buffer.bytes;
@@ -211,6 +228,7 @@ impl Reader {
     /// Reads and discards everything until the peer closes its side.
     pub(crate) async fn discard(&mut self, from: &mut (impl AsyncRead + Unpin)) {
         self.arrived.clear();
+        self.publications = PublicationMerger::default();
         self.frames = Frames::default();
         loop {
             self.buffer.bytes.clear();
@@ -237,8 +255,28 @@ impl Reader {
                     Frames::take_detached(&mut self.buffer.bytes, limit, self.buffer.size);
             }
 
+            // Shortcuts for the most common frames, when there is nothing that they could overtake.
+            let is_intercepted = driver.interception.is_active();
+            let is_direct = self.order.is_clear() && !is_intercepted && !driver.is_starting();
+            if is_direct && let taken @ 1.. = self.hold_publications() {
+                frames += taken;
+                continue;
+            }
+            if !self.publications.is_empty() && !self.frames.is_empty() {
+                self.deliver(connection, driver).await?;
+                continue;
+            }
+            if is_direct
+                && self.arrived.is_empty()
+                && let Some(step) = self.take_call(connection, driver)
+            {
+                frames += 1;
+                self.after_call(connection, step, driver).await?;
+                continue;
+            }
+
             // Forward runs of frames in bulk, unless interposers must see each frame.
-            if !driver.interception.is_active() {
+            if !is_intercepted {
                 if let Some(run) = take_run(&mut self.frames) {
                     frames += run.count;
                     self.forward_run(connection, run, driver).await?;
@@ -252,42 +290,13 @@ impl Reader {
             }
 
             match self.next_frame(limit) {
-                Ok(Decoded::Frame(Frame::Hello(hello)))
-                    if driver.tls.is_some() && !self.is_handshake_done =>
-                {
-                    connection.received.add_frames(1);
-                    self.greeting = Some(hello.clone());
-                    // A connector turns to TLS before the core sees this hello.
-                    if connection.id.is_dialled() && hello.begins_tls() {
-                        return Ok(0);
-                    }
-                    self.pass_to_loop(connection, Frame::Hello(hello), driver).await?;
-                }
-                // Shortcut for the most common frame, when there is nothing that it could overtake.
-                Ok(Decoded::Frame(Frame::App { destination, payload }))
-                    if self.order.is_clear()
-                        && !driver.interception.is_active()
-                        && !driver.is_starting() =>
-                {
-                    frames += 1;
-                    self.buffer_message(Arrived { destination, payload });
-                }
-                Ok(Decoded::Frame(Frame::Control(ControlMessage::Certificate(renewal))))
-                    if self.renewals.is_some() =>
-                {
-                    frames += 1;
-                    self.on_renewal(Some(renewal));
-                }
-                // Batches get here only if they were compressed, or if there are interposers.
-                Ok(Decoded::Frame(Frame::Broadcast(batch))) if batch.is_batch() => {
-                    frames += 1;
-                    self.on_batch(connection, batch, driver).await?;
+                Ok(Decoded::Frame(Frame::App { destination, payload })) if is_direct => {
+                    frames += self.buffer_run(destination, payload);
                 }
                 Ok(Decoded::Frame(frame)) => {
                     frames += 1;
-                    match driver.interception.is_active() {
-                        false => self.route(connection, frame, driver).await?,
-                        true => self.intercept(connection, frame, driver).await?,
+                    if self.on_frame(connection, frame, driver).await?.is_break() {
+                        break Ok(0);
                     }
                 }
                 Ok(Decoded::Skipped) => {}
@@ -305,6 +314,37 @@ impl Reader {
         missing
     }
 
+    /// Handles a frame that takes no shortcut. Breaks if the TLS upgrade must follow it at once.
+    async fn on_frame(
+        &mut self,
+        connection: &Arc<Connection>,
+        frame: Frame,
+        driver: &Arc<Driver>,
+    ) -> Result<ControlFlow<()>, CloseReason> {
+        match frame {
+            Frame::Hello(hello) if driver.tls.is_some() && !self.is_handshake_done => {
+                self.greeting = Some(hello.clone());
+                // A connector turns to TLS before the core sees this hello.
+                if connection.id.is_dialled() && hello.begins_tls() {
+                    return Ok(ControlFlow::Break(()));
+                }
+                self.pass_to_loop(connection, Frame::Hello(hello), driver).await?;
+            }
+            Frame::Control(ControlMessage::Certificate(renewal)) if self.renewals.is_some() => {
+                self.on_renewal(Some(renewal));
+            }
+            // Batches get here only if they were compressed, or if there are interposers.
+            Frame::Broadcast(batch) if batch.is_batch() => {
+                self.on_batch(connection, batch, driver).await?;
+            }
+            frame if driver.interception.is_active() => {
+                self.intercept(connection, frame, driver).await?;
+            }
+            frame => self.route(connection, frame, driver).await?,
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
     /// Passes the peer's renewed certificate to the task that watches its validity.
     fn on_renewal(&self, renewal: Renewal) {
         if let Some(renewals) = &self.renewals {
@@ -312,9 +352,9 @@ impl Reader {
         }
     }
 
-    /// Whether to read more before delivering, so that publications can be grouped by topic.
+    /// Whether to read more before delivering, so that more publications can be merged.
     fn should_read_ahead(&self) -> bool {
-        self.buffer.filled && self.reads_ahead < MAX_SPARES && ends_interleaved(&self.arrived)
+        self.buffer.filled && self.reads_ahead < MAX_SPARES && !self.publications.is_empty()
     }
 
     /// Passes a run of acknowledged messages to the core, in order with the plain messages before
@@ -329,7 +369,31 @@ impl Reader {
         forward_run(connection, run, self.order.number_run(), driver).await
     }
 
+    /// Holds the next publications back for merging. Returns the number of their frames.
+    #[inline]
+    fn hold_publications(&mut self) -> usize {
+        let (frames, bytes) = self.publications.take_from(&mut self.frames);
+        self.burst.messages += frames;
+        self.burst.bytes += bytes;
+        self.has_unreported_traffic |= frames > 0;
+        frames
+    }
+
+    /// Buffers a message that was just decoded, and those for the same receiver that follow it. Returns
+    /// their number.
+    fn buffer_run(&mut self, destination: Destination, mut payload: Bytes) -> usize {
+        let mut count = 1;
+        while let Some(next) = self.frames.next_for(&destination) {
+            let payload = mem::replace(&mut payload, next);
+            self.buffer_message(Arrived { destination: destination.clone(), payload });
+            count += 1;
+        }
+        self.buffer_message(Arrived { destination, payload });
+        count
+    }
+
     /// Buffers an application message until all frames of the read are decoded.
+    #[inline]
     fn buffer_message(&mut self, message: Arrived) {
         self.burst.messages += 1;
         self.burst.bytes += message.payload.len();
@@ -351,28 +415,62 @@ impl Reader {
             }
         };
         let is_fast = is_fast && !(driver.is_starting() && may_be_held(&frame));
-        if is_fast && let Frame::App { destination, payload } = frame {
-            self.buffer_message(Arrived { destination, payload });
-            return Ok(());
-        }
-
-        // Deliver the buffered messages first, so that this frame does not overtake them.
-        if (ReceiveOrder::is_ordered(&frame) || self.reads_ahead > 0) && !self.arrived.is_empty() {
-            self.deliver(connection, driver).await?;
-        }
-
-        self.has_unreported_traffic |= is_fast;
-        let is_request = matches!(frame, Frame::Request { .. });
-        let unhandled = if is_fast { driver.on_call_frame(connection, frame) } else { Some(frame) };
-        match unhandled {
-            Some(frame) => self.pass_to_loop(connection, frame, driver).await,
-            // More frames follow this request, so yield now and then to let the servers reply.
-            None if is_request && !self.frames.is_empty() => {
-                self.burst.pipeline.on_request(|| driver.clock()).await;
+        match frame {
+            Frame::App { destination, payload } if is_fast => {
+                self.buffer_message(Arrived { destination, payload });
                 Ok(())
             }
-            None => Ok(()),
+            frame => {
+                // Deliver the buffered messages first, so that this frame does not overtake them.
+                if ReceiveOrder::is_ordered(&frame) {
+                    self.deliver(connection, driver).await?;
+                }
+                if !is_fast {
+                    return self.pass_to_loop(connection, frame, driver).await;
+                }
+                let step = self.on_call(connection, frame.into(), driver);
+                self.after_call(connection, step, driver).await
+            }
         }
+    }
+
+    /// Handles the next frame if it is a request or a reply.
+    fn take_call(&mut self, connection: &Connection, driver: &Arc<Driver>) -> Option<AfterCall> {
+        let frame = self.frames.take_call()?;
+        Some(self.on_call(connection, frame, driver))
+    }
+
+    /// Handles the frame of a call on the fast path. This is not async, so that the frame is not
+    /// moved into a future.
+    #[inline]
+    fn on_call(
+        &mut self,
+        connection: &Connection,
+        frame: CallFrame<'_>,
+        driver: &Arc<Driver>,
+    ) -> AfterCall {
+        self.has_unreported_traffic = true;
+        let is_request = matches!(frame, CallFrame::Request(..));
+        match driver.on_call_frame(connection, frame) {
+            Some(frame) => AfterCall::PassToLoop(Box::new(frame)),
+            None if is_request && !self.frames.is_empty() => AfterCall::Pipeline,
+            None => AfterCall::Nothing,
+        }
+    }
+
+    #[inline]
+    async fn after_call(
+        &mut self,
+        connection: &Arc<Connection>,
+        step: AfterCall,
+        driver: &Driver,
+    ) -> Result<(), CloseReason> {
+        match step {
+            AfterCall::Nothing => {}
+            AfterCall::Pipeline => self.burst.pipeline.on_request(|| driver.clock()).await,
+            AfterCall::PassToLoop(frame) => self.pass_to_loop(connection, *frame, driver).await?,
+        }
+        Ok(())
     }
 
     /// Sends a batch of broadcasts to the event loop. Interposers see each of its messages on its own.
@@ -456,13 +554,16 @@ impl Reader {
         connection: &Connection,
         driver: &Driver,
     ) -> Result<(), CloseReason> {
-        // Messages from several reads are grouped by forwarder before delivery.
-        if std::mem::take(&mut self.reads_ahead) > 0 {
-            sort_by_forwarder(self.arrived.make_contiguous());
-        }
-        while !self.arrived.is_empty() {
-            let deliver =
-                |lane| driver.mailboxes.deliver(lane, &mut self.arrived, || driver.clock());
+        self.reads_ahead = 0;
+        while !self.arrived.is_empty() || !self.publications.is_empty() {
+            let Self { arrived, publications, .. } = self;
+            let deliver = |lane| {
+                if !arrived.is_empty() {
+                    return driver.mailboxes.deliver(lane, arrived, || driver.clock());
+                }
+                driver.mailboxes.deliver_merged(driver.clock(), lane, publications, arrived);
+                Ok(())
+            };
             match connection.while_open(deliver) {
                 Ok(Ok(())) => {}
                 Ok(Err(full_mailbox)) => self.wait_for_capacity(&full_mailbox).await,

@@ -21,6 +21,7 @@ use crate::driver::event_loop::LoopEvent;
 pub(crate) const MAX_QUEUED_RUN_MESSAGES: usize = 1024;
 
 /// Takes the next frames as a run, if they are acknowledged messages.
+#[inline]
 pub(super) fn take_run(frames: &mut Frames) -> Option<ReliableRun> {
     frames.take_reliable(Frames::RUN_FRAMES_MAX, Frames::RUN_BYTES_MAX)
 }
@@ -43,6 +44,7 @@ pub(super) async fn forward_run(
 }
 
 /// Takes the next frames as a run, if they are broadcasts.
+#[inline]
 pub(super) fn take_broadcasts(frames: &mut Frames) -> Option<BroadcastRun> {
     frames.take_broadcasts(Frames::RUN_FRAMES_MAX, Frames::RUN_BYTES_MAX)
 }

@@ -13,7 +13,7 @@ use partisan_proto::wire::{AppHeader, Frame};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::driver::connections::{Admit, Connection, EnqueueError, Outgoing};
+use crate::driver::connections::{Admit, Connection, EnqueueError, Outgoing, Payload};
 use crate::types::sync::Mutex;
 
 /// The interposers of a node, and the messages that they delay.
@@ -113,8 +113,14 @@ impl Interception {
         outgoing: Outgoing<'_>,
     ) -> Result<bool, EnqueueError> {
         let shown = match &outgoing {
+            // Interposers see whole frames.
+            Outgoing::App { payload: Payload::Parts(_), .. } | Outgoing::Call(_) => {
+                let whole = outgoing.to_frame();
+                return whole
+                    .map_or(Ok(false), |it| self.intercept(connection, Outgoing::Frame(&it)));
+            }
             Outgoing::App { header, payload } => {
-                Some((Kind::Message(&header.destination), payload.bytes()))
+                Some((Kind::Message(&header.destination), payload.parts()[0]))
             }
             Outgoing::Frame(frame) => Kind::of(frame),
             Outgoing::Encoded(..) => None,
@@ -231,6 +237,7 @@ impl Outgoing<'_> {
                 Some(Frame::App { destination, payload })
             }
             Self::Frame(frame) => Some(frame.clone()),
+            Self::Call(frame) => Some(frame.clone().into()),
             Self::Encoded(..) => None,
         }
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use partisan_proto::driver::host::{Directory, NameRefused};
 use partisan_proto::driver::mailbox::{Admission, Arrival, Load};
-use partisan_proto::driver::queues::{Receivers, RecordFrame};
+use partisan_proto::driver::queues::{PublicationMerger, Receivers, RecordFrame};
 use partisan_proto::driver::services::{EventRun, RunMailboxes};
 use partisan_proto::processes::Offer;
 use partisan_proto::processes::overview::{self, Receiver};
@@ -181,7 +181,7 @@ impl Mailboxes {
         while let Some(next) = arrived.front_mut() {
             // Publications for a forwarder may go straight to the subscribers' mailboxes.
             if RecordFrame::courier(&next.destination, &next.payload).is_some()
-                && self.deliver_directly(*now, lane, next)
+                && self.deliver_directly(*now, lane, &next.destination, &mut next.payload)
             {
                 arrived.pop_front();
                 continue;
@@ -202,13 +202,38 @@ impl Mailboxes {
         Ok(())
     }
 
+    /// Delivers the merged publications of the forwarders that can be bypassed, and appends the
+    /// others to `refused`.
+    pub(crate) fn deliver_merged(
+        &self,
+        now: Instant,
+        lane: PeerLane,
+        publications: &mut PublicationMerger,
+        refused: &mut VecDeque<Arrived>,
+    ) {
+        publications.drain(
+            |to, mut merged| {
+                self.deliver_directly(now, lane, &Destination::Process(to), &mut merged)
+            },
+            |to, payload| {
+                refused.push_back(Arrived { destination: Destination::Process(to), payload })
+            },
+        );
+    }
+
     /// Delivers publications directly to their subscribers, if their forwarder can be bypassed.
-    fn deliver_directly(&self, now: Instant, lane: PeerLane, message: &mut Arrived) -> bool {
+    fn deliver_directly(
+        &self,
+        now: Instant,
+        lane: PeerLane,
+        forwarder: &Destination,
+        publications: &mut Bytes,
+    ) -> bool {
         let directory = self.directory.read();
-        let direct = directory.find(&message.destination).and_then(|it| it.direct_delivery());
+        let direct = directory.find(forwarder).and_then(|it| it.direct_delivery());
         let mailboxes = Locked { all: self, directory: &directory };
         let from = (lane.peer, lane.channel);
-        direct.is_some_and(|it| it.try_deliver(now, &mailboxes, from, &mut message.payload))
+        direct.is_some_and(|it| it.try_deliver(now, &mailboxes, from, publications))
     }
 
     /// Delivers a local message without waiting. If the mailbox is full, returns it to wait on.
