@@ -2,9 +2,10 @@
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::BytesMut;
+use partisan_proto::driver::queues::PublicationMerger;
 use partisan_proto::types::DecodeError;
 use partisan_proto::wire::{
-    Decoded, Frame, Frames, MAX_CONTROL_FRAME, compress_frame, decode, encode, missing,
+    Decoded, Destination, Frame, Frames, MAX_CONTROL_FRAME, compress_frame, decode, encode, missing,
 };
 
 const LIMIT: u32 = 1 << 20;
@@ -20,6 +21,7 @@ pub fn wire_decode(data: &[u8]) {
     assert_eq!(whole, pieces, "the size of the pieces changed the result");
     let read = read_all(stream, usize::from(*cut).max(1));
     assert_eq!(whole, read, "taking frames together changed the result");
+    assert_merges(stream, &whole.0);
     for frame in whole.0 {
         assert_compresses(&frame);
         assert_eq!(encode_and_decode(&frame), Ok(Decoded::Frame(frame)));
@@ -51,6 +53,24 @@ fn decode_all(stream: &[u8], cut: usize) -> (Vec<Frame>, Option<DecodeError>) {
         }
     }
     (frames, None)
+}
+
+/// Checks that merging takes the first frames of a stream, and returns them sorted by receiver.
+fn assert_merges(stream: &[u8], decoded: &[Frame]) {
+    let mut merger = PublicationMerger::default();
+    let (taken, _) = merger.take_from(&mut Frames::take(&mut BytesMut::from(stream), LIMIT));
+    let mut refused = Vec::new();
+    merger.drain(
+        |_, _| false,
+        |to, payload| refused.push(Frame::App { destination: Destination::Process(to), payload }),
+    );
+
+    let mut expected = decoded[..taken].to_vec();
+    expected.sort_by_key(|frame| match frame {
+        Frame::App { destination: Destination::Process(to), .. } => to.serial,
+        other => panic!("{other:?} is no publication"),
+    });
+    assert_eq!(refused, expected, "merging changed the publications");
 }
 
 /// Checks that a frame with a payload decodes to itself after it is compressed. A frame that would

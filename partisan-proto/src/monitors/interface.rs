@@ -36,6 +36,7 @@ pub enum Input {
         monitor: MonitorId,
     },
     /// A local process links itself to another. If that fails, it gets an [`Output::Exit`].
+    /// Nothing is sent for a link that exists already.
     Link {
         /// The local process.
         process: Serial,
@@ -150,7 +151,8 @@ pub trait Host {
 
     /// Whether a `Monitor`, `Link` or `Unlink` of `process` can be sent or queued. Otherwise a
     /// monitor or a link fails at once with [`ExitReason::NoConnection`]. By default, this is
-    /// [`is_reachable`](Self::is_reachable).
+    /// [`is_reachable`](Self::is_reachable). It is also asked if a process repeats a link, although
+    /// that sends nothing.
     ///
     /// Refuse an `Unlink` only if the session has ended or will end, and not because a queue is
     /// full. Otherwise the peer keeps its end of the link.

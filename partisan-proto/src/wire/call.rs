@@ -213,7 +213,7 @@ impl Header for RequestHeader {
     }
 
     #[inline]
-    fn read_usual(mut fields: &[u8]) -> Option<Self> {
+    fn try_read_fast(mut fields: &[u8]) -> Option<Self> {
         let (birth, request) = take_call(&mut fields)?;
         let (to, rest) = match fields {
             [TO_PROCESS, rest @ ..] => {
@@ -241,7 +241,7 @@ impl Header for ReplyHeader {
     }
 
     #[inline]
-    fn read_usual(mut fields: &[u8]) -> Option<Self> {
+    fn try_read_fast(mut fields: &[u8]) -> Option<Self> {
         let (birth, request) = take_call(&mut fields)?;
         matches!(fields, [NO_FAILURE]).then(|| Self { birth, request, failure: None })
     }

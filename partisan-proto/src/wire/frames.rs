@@ -176,6 +176,10 @@ impl Frames {
     #[inline]
     pub fn next_for(&mut self, destination: &Destination) -> Option<Bytes> {
         let (mut frame, _) = self.next_in_run()?;
+        debug_assert_eq!(
+            Destination::take(&mut frame.slice(FRAME_PREFIX..)).as_ref(),
+            Ok(destination)
+        );
         frame.advance(FRAME_PREFIX + destination.header_len());
         Some(payload(frame))
     }

@@ -31,7 +31,7 @@ pub(super) trait Header: Serialize + DeserializeOwned {
     }
 
     /// Decodes the usual forms of a whole header. Postcard decides about all others.
-    fn read_usual(_fields: &[u8]) -> Option<Self> {
+    fn try_read_fast(_fields: &[u8]) -> Option<Self> {
         None
     }
 
@@ -73,7 +73,7 @@ pub(super) fn postcard_len(value: &impl Serialize) -> usize {
 pub(super) fn decode_header<T: Header>(body: &[u8]) -> Result<(T, usize), DecodeError> {
     let end = header_end(body).ok_or(DecodeError::Truncated)?;
     let fields = &body[LENGTH_PREFIX..end];
-    Ok((T::read_usual(fields).map_or_else(|| decode_fields(fields), Ok)?, end))
+    Ok((T::try_read_fast(fields).map_or_else(|| decode_fields(fields), Ok)?, end))
 }
 
 fn decode_fields<T: Header>(fields: &[u8]) -> Result<T, DecodeError> {

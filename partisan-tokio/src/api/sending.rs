@@ -436,8 +436,8 @@ impl Node {
         })
     }
 
-    /// Like [`Node::send_bytes`] without a deadline, for a payload that has already had to wait.
-    pub(crate) async fn send_waiting(
+    /// Like [`Node::send_bytes`] without a deadline, for any form of payload.
+    pub(crate) async fn send_payload(
         &self,
         to: NodeId,
         payload: Payload<'_>,

@@ -326,7 +326,7 @@ impl PublicationGuard<'_> {
         &self,
         node: &Node,
         lane: Lane,
-        (forwarder, parts): (ProcessId, [Bytes; 2]),
+        (forwarder, mut parts): (ProcessId, [Bytes; 2]),
     ) -> Result<(), SendError> {
         let driver = &node.driver;
         let copy = WaitingCopy::new(driver.clock(), self.topic, forwarder, lane);
@@ -355,10 +355,14 @@ impl PublicationGuard<'_> {
                 continue;
             }
 
+            // A relay and a local mailbox need one buffer, which each retry would otherwise join again.
+            if way == CopyWay::Relayed || forwarder.node == node.id() {
+                parts = [Payload::Parts(&parts).to_bytes(), Bytes::new()];
+            }
             let options = SendOptions::from_parts(lane.channel, lane.key, way == CopyWay::Relayed)
                 .with_destination(Destination::of(&forwarder.into()));
             let mut send =
-                pin!(node.send_waiting(forwarder.node, Payload::Parts(&parts), &options));
+                pin!(node.send_payload(forwarder.node, Payload::Parts(&parts), &options));
             // Keep waiting on this send until the server chooses a different way.
             let attempted_way = way;
             while way == attempted_way {

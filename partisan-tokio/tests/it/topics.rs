@@ -10,15 +10,15 @@ use partisan_proto::messaging::interposition::{Passing, Verdict};
 use partisan_proto::processes::topics::{TOPIC_SERVER, TopicRefusal};
 use partisan_tokio::TopicEvent::{Message, Missed};
 use partisan_tokio::{
-    ChannelId, Config, DriverConfig, LocalCluster, Node, SendOptions, SimulatedNetwork,
-    SpawnOptions, TopicError, TopicEvent, WhenFull,
+    ChannelId, Config, DriverConfig, LocalCluster, Node, Process, SendOptions, SimulatedNetwork,
+    SpawnOptions, Topic, TopicError, TopicEvent, WhenFull,
 };
 use tokio::time::timeout;
 
 use crate::support::proxy::Cut;
 use crate::support::{
-    DEADLINE, behind_proxy, contact, eventually, joined, pair, pair_of, pass, settings, simulated,
-    soon,
+    DEADLINE, behind_proxy, contact, driver, eventually, joined, pair, pair_of, pair_with, pass,
+    settings, simulated, soon,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -55,70 +55,105 @@ async fn publications_to_many_topics_in_turn_keep_their_order() {
     tokio::join!(a.shutdown(), b.shutdown());
 }
 
-/// Nothing yields between the publications, so that they arrive in one read.
+/// Two nodes whose reads are so short that a few hundred publications are a backlog.
+async fn pair_with_short_reads() -> (Node, Node) {
+    pair_with(DriverConfig { read_chunk: 4 << 10, ..driver() }).await
+}
+
+/// Subscribes a new process of `to` to each topic, and returns it with the handles of `from`.
+async fn process_fed_by(names: &[&str], from: &Node, to: &Node) -> (Process, Vec<Topic<u32>>) {
+    let mut process = to.attach(SpawnOptions::default()).await.unwrap();
+    let mut topics = Vec::new();
+    for name in names {
+        to.topic::<u32>(name).await.unwrap().feed(process.id(), WhenFull::Miss).await.unwrap();
+        // Only the first publication of a feed has to pass through the forwarder's process.
+        let topic = from.topic(name).await.unwrap();
+        topic.publish(&0).await.unwrap();
+        soon(process.receive()).await.unwrap();
+        topics.push(topic);
+    }
+    (process, topics)
+}
+
 #[tokio::test]
-async fn interleaved_publications_keep_their_order_with_messages_and_fit_a_tiny_mailbox() {
+async fn without_a_backlog_publications_to_two_topics_arrive_in_their_order() {
     let (a, b) = pair().await;
-    let mut process = b.attach(SpawnOptions::default()).await.unwrap();
-    b.topic::<u32>("fed").await.unwrap().feed(process.id(), WhenFull::Miss).await.unwrap();
+    let (mut process, topics) = process_fed_by(&["x", "y"], &a, &b).await;
+
+    for (topic, number) in topics.iter().rev().cycle().zip(1..=4) {
+        topic.publish(&number).await.unwrap();
+    }
+    for number in 1..=4 {
+        let input = soon(process.receive()).await.unwrap();
+        assert_eq!(
+            TopicEvent::<u32>::read_unnamed(input.payload().unwrap()),
+            Some(Message(number))
+        );
+    }
+    tokio::join!(a.shutdown(), b.shutdown());
+}
+
+#[tokio::test]
+async fn a_backlog_is_merged_between_plain_messages_and_a_tiny_mailbox_counts_its_losses() {
+    const COUNT: u32 = 200;
+    let (a, b) = pair_with_short_reads().await;
+    let (mut process, mut topics) = process_fed_by(&["fed"], &a, &b).await;
     let tiny = SpawnOptions::default().mailbox(2, 1 << 20);
     let stalled = b.topic::<u32>("stalled").await.unwrap();
     let mut stalled = stalled.subscribe_with(WhenFull::Miss, tiny).await.unwrap();
-    let topics = [a.topic::<u32>("fed").await.unwrap(), a.topic("stalled").await.unwrap()];
-    let id = process.id();
-    let mut next = async || {
-        let input = soon(process.receive()).await.unwrap();
-        TopicEvent::<u32>::read_unnamed(input.payload().unwrap())
-    };
+    topics.push(a.topic("stalled").await.unwrap());
 
-    // The forwarder's process delivers the first publication of a feed.
-    topics[0].publish(&0).await.unwrap();
-    assert_eq!(next().await, Some(Message(0)));
-    for number in 1..=20 {
+    for number in 1..=COUNT {
         for topic in &topics {
             topic.publish(&number).await.unwrap();
         }
         if number % 5 == 0 {
-            a.send_to(id, "plain", &SendOptions::default()).await.unwrap();
+            a.send_to(process.id(), "plain", &SendOptions::default()).await.unwrap();
         }
     }
 
-    for number in 1..=20 {
-        assert_eq!(next().await, Some(Message(number)));
-        if number % 5 == 0 {
-            assert_eq!(next().await, None);
+    let mut inputs = Vec::new();
+    for number in 1..=COUNT {
+        let plain = (number % 5 == 0).then_some(None);
+        for expected in [Some(Message(number))].into_iter().chain(plain) {
+            let input = soon(process.receive()).await.unwrap();
+            assert_eq!(TopicEvent::read_unnamed(input.payload().unwrap()), expected);
+            inputs.push(input);
         }
     }
+    // In a merged buffer, only the 31 bytes of a record's head separate two publications.
+    let ranges = Vec::from_iter(inputs.iter().map(|it| it.payload().unwrap().as_ptr_range()));
+    assert!(ranges.windows(2).any(|pair| pair[0].end.addr() + 31 == pair[1].start.addr()));
+
     let mut seen = 0;
-    while seen < 20 {
-        match soon(stalled.recv()).await {
-            Some(Message(number)) => assert_eq!(number, seen + 1),
-            Some(Missed(count)) => seen += count as u32 - 1,
-            other => panic!("{other:?}"),
-        }
-        seen += 1;
+    while seen < COUNT {
+        seen += match soon(stalled.recv()).await {
+            Some(Message(number)) if number == seen + 1 => 1,
+            Some(Missed(count)) => count as u32,
+            other => panic!("{other:?} after {seen}"),
+        };
     }
-    assert_eq!(seen, 20);
+    assert_eq!(seen, COUNT);
     tokio::join!(a.shutdown(), b.shutdown());
 }
 
 #[tokio::test]
 async fn messages_that_look_like_interleaved_publications_are_not_merged() {
-    let (a, b) = pair().await;
+    let (a, b) = pair_with_short_reads().await;
     let mut processes = Vec::new();
     for _ in 0..2 {
         processes.push(b.attach(SpawnOptions::default()).await.unwrap());
     }
     let payload = |number| [&[0x70; 31], &b"\xffte\x01\x9d\xc4\xe7\xb1"[..], &[number]].concat();
 
-    for number in 0..10 {
+    for number in 0..200 {
         for process in &processes {
             let options = SendOptions::default();
             a.send_bytes_to(process.id(), payload(number).into(), &options).await.unwrap();
         }
     }
     for process in &mut processes {
-        for number in 0..10 {
+        for number in 0..200 {
             assert_eq!(
                 soon(process.receive()).await.unwrap().payload().unwrap()[..],
                 payload(number)

@@ -22,8 +22,8 @@ const UNSHARED_BYTES: usize = 16;
 /// A publication that the driver sends itself, bypassing the server's mailbox. See
 /// [`TopicServer::begin_publication`](super::TopicServer::begin_publication).
 ///
-/// The message is serialized once, and the stamp of each copy is written in front of it. A draft
-/// keeps its memory for the next publication.
+/// The message is serialized once, and the stamp of each copy precedes it. A draft keeps
+/// the memory of a short publication for the next one.
 #[derive(Debug, Default)]
 #[cfg_attr(not(api_check), doc(hidden))]
 pub struct Draft {

@@ -51,6 +51,7 @@ impl<'a> Payload<'a> {
         match self {
             Self::Borrowed(bytes) | Self::Record(bytes) => Bytes::copy_from_slice(bytes),
             Self::Shared(bytes) => bytes.clone(),
+            Self::Parts([whole, rest]) if rest.is_empty() => whole.clone(),
             Self::Parts(_) => self.parts().concat().into(),
         }
     }

@@ -29,7 +29,7 @@ pub(crate) enum Outgoing<'a> {
     App { header: &'a AppHeader, payload: Payload<'a> },
     /// A frame of the core.
     Frame(&'a Frame),
-    /// A request or a reply.
+    /// A request or a reply, but never a [`CallFrame::Other`].
     Call(&'a CallFrame<'a>),
     /// An encoded frame with a payload.
     Encoded(&'a Bytes, Share),

@@ -5,9 +5,9 @@
 //! that the two paths never reorder messages. When a mailbox or the event loop is full, the reader
 //! waits, which applies backpressure to the peer through TCP.
 //!
-//! While publications for many topics arrive and the socket has more data, the reader reads ahead, so
-//! that the core's [`PublicationMerger`] can merge those of each topic. A connection that keeps up
-//! delivers after each read, and adds no latency.
+//! Under a backlog of publications for many topics, the reader reads ahead, so that the core's
+//! [`PublicationMerger`] can merge those of each topic. A connection that keeps up delivers after
+//! each read and in the order of arrival, and adds no latency.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -369,9 +369,15 @@ impl Reader {
         forward_run(connection, run, self.order.number_run(), driver).await
     }
 
-    /// Holds the next publications back for merging. Returns the number of their frames.
+    /// Under a backlog, holds the next publications back for merging.
+    /// Returns the number of their frames.
     #[inline]
     fn hold_publications(&mut self) -> usize {
+        // Only a read that fills the buffer shows a backlog.
+        if !self.buffer.filled && self.publications.is_empty() {
+            return 0;
+        }
+
         let (frames, bytes) = self.publications.take_from(&mut self.frames);
         self.burst.messages += frames;
         self.burst.bytes += bytes;
