@@ -1,9 +1,28 @@
-//! A Partisan node for your own event loop: membership, messages, topics, leases and keyed servers,
-//! with no I/O, clock, threads or randomness of its own. On tokio, use `partisan-tokio`.
+//! The sans-IO core of Partisan: cluster membership, channels and monitors as a deterministic state
+//! machine, with actors and cluster services on top. It has no I/O, clock, threads or randomness of
+//! its own. On tokio, use `partisan-tokio`.
 //!
-//! An [`Endpoint`] is a complete node. You feed it bytes and the current time, and it produces
-//! bytes, messages and events. In this example, an in-memory [`Network`](endpoint::Network)
-//! replaces your event loop and its sockets:
+//! The state machine is [`Node`]. A [driver] runs it by repeating this step:
+//!
+//! ```
+//! use partisan_proto::{Action, Event, Instant, Node, Outbox};
+//!
+//! fn step(
+//!     node: &mut Node,
+//!     now: Instant,
+//!     event: Event,
+//!     out: &mut Outbox,
+//!     io: impl FnMut(Action),
+//! ) -> Option<Instant> {
+//!     node.handle(now, event, out); // Pass in a frame, a command or a timer.
+//!     out.actions.drain(..).for_each(io); // Dial, send and deliver as the node asks.
+//!     out.wake_at.map(|(deadline, _)| deadline) // Sleep until then, or until the next event.
+//! }
+//! ```
+//!
+//! For your own event loop, start with an [`Endpoint`], which adds framing, mailboxes and actors to
+//! a `Node`. You feed it bytes and the current time, and it produces bytes, messages and events. In
+//! this example, an in-memory [`Network`](endpoint::Network) replaces your loop and its sockets:
 //!
 //! ```
 //! use partisan_proto::Duration;
@@ -12,7 +31,8 @@
 //! use partisan_proto::processes::topics::{TopicEvent, WhenFull};
 //!
 //! let mut network = Network::default();
-//! let (node, now) = (network.start(|_| {})?, network.now());
+//! let node = network.start(|_| {})?;
+//! let now = network.now();
 //! let prices = Topic::<u32>::new("prices")?;
 //! let mut listener = network[node].listen(now, prices.events(WhenFull::Miss))?;
 //! network.run_for(Duration::from_secs(1));
