@@ -1,5 +1,15 @@
-//! The API for writing a driver. Applications and users of an [`Endpoint`](crate::Endpoint) can
-//! skip this module.
+//! The API for writing a driver, and the rules that all drivers share.
+//!
+//! An application rarely calls anything here, but some of these rules describe what it observes:
+//!
+//! | Subject | See |
+//! |---|---|
+//! | timeouts and load shedding of calls | [`call`] |
+//! | slow receivers of an actor's messages | [`host`] |
+//! | the phases of a graceful shutdown | [`host::Stop`] |
+//! | the functions that every node serves | [`built_in`] |
+//! | the limit on unauthenticated connections | [`queues::Pending`] |
+//! | the log | [its contents](#what-the-log-contains) and [its components](#components-of-the-log) |
 //!
 //! A *driver* connects a [`Node`](crate::Node) to a network and a clock. `Endpoint`,
 //! `partisan-tokio` and `partisan-sim` are drivers. Write your own only if you need access to
@@ -70,16 +80,16 @@
 //! | Methods of `Node` | Purpose |
 //! |---|---|
 //! | `handle_with` | Handles an event, and tells the node which mailboxes exist. |
-//! | `send_from`, `on_send_abandoned` | Name the sender of a message, and report that it has given up. |
-//! | `on_mailbox_opened`, `on_function_registered`, `finish_startup` | Release the mail that a starting node holds. |
+//! | `send_from`, `on_send_abandoned` | Name the sender of a message, and report that this sender has stopped waiting. |
+//! | `on_mailbox_opened`, `on_function_registered`, `finish_startup` | Release the messages and calls that a starting node holds. |
 //! | `on_processes_stopping`, `stop_serving` | Announce a shutdown, and its end. |
 //! | `receive_broadcasts`, `send_burst` | Process broadcasts in batches. |
 //! | `set_subscriber_state`, `set_subscriber_backlog` | Report full subscribers. |
 //! | `join_seed`, `cancel_join`, `announce_discovery`, `set_dialed_address` | Help to form a cluster. |
 //! | `encrypt`, `change_secrets`, `set_process_grace`, `enable_broadcast_batches`, `let_broadcasts_wait` | Configure the node. |
 //! | `hold_place` (hidden) | Keeps a call that waits for a session in order with other traffic. |
-//! | `hold_call`, `take_held_call` (hidden) | Keep a call for a driver's own table in order with other held mail. |
-//! | `take_spared_parents` (hidden) | Names the processes whose requests from peers a driver's own call table refuses. |
+//! | `hold_call`, `take_held_call` (hidden) | Keep a call that a starting node holds in order with held messages, if the driver has its own call table. |
+//! | `take_spared_parents` (hidden) | Returns the processes that have outlived a linked helper at a shutdown. A driver with its own call table must refuse the calls of peers to them. |
 //! | `take_lost_casts` (hidden) | Returns and resets the count of casts that were lost during a wait. |
 //!
 //! # What the log contains

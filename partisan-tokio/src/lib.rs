@@ -79,12 +79,18 @@
 //!
 //! # How it works
 //!
-//! The protocol logic is in the sans-IO core, [`partisan_proto`]. This crate moves bytes, takes
-//! locks and wakes tasks. It has only two rules of its own: it renews and expires certificates,
-//! and it keeps calls that wait for a session in order with other traffic.
+//! The protocol logic is in the sans-IO core, [`partisan_proto`], and this crate drives it. One
+//! task, the event loop, owns the [`partisan_proto::Node`]. It never waits for a peer. Membership,
+//! broadcasts, acknowledged messages, monitors, links and exit signals pass through it.
 //!
-//! One task, the event loop, owns the [`partisan_proto::Node`]. It never waits for a peer.
-//! Membership, broadcasts, acknowledged messages, monitors, links and exit signals pass through it.
+//! The loop has about 1,000 lines, in three files of `src/driver`:
+//!
+//! - `event_loop.rs` sleeps until there is work, or until the core's next deadline.
+//! - `loop_events.rs` passes the events of connections and other tasks to the core.
+//! - `perform.rs` performs the core's actions.
+//!
+//! The rest of the crate is the async API, the I/O on sockets and files, the locks and wakers that
+//! let many threads use the core's structs, and tools such as settings files and metrics.
 //!
 //! Plain messages and calls bypass it on a fast path. The sender looks up the lane in a snapshot of
 //! the routes, and encodes its frame into that connection's send queue. The connection's task
@@ -93,9 +99,33 @@
 //! overtakes earlier operations of the same process: see [`process`]. A call goes through the event
 //! loop only if that order requires it, if an actor makes it, or if it is to a built-in function.
 //!
-//! [`DriverConfig`] bounds every queue. A full send queue or mailbox applies backpressure: `send`
-//! waits and `try_send` fails. No message from a connection is delivered after the protocol has
-//! closed that connection.
+//! A full send queue or mailbox applies backpressure: `send` waits and `try_send` fails.
+//! [`DriverConfig`] sets the limits of the queues. Three queues have no limit in bytes, because they
+//! hold only data from your own code: timer payloads, the latest messages of monotonic channels,
+//! and the messages of tasks that wait in `send`.
+//!
+//! No message from a connection is delivered after the protocol has closed that connection.
+//!
+//! # What this crate decides itself
+//!
+//! It adds three rules to those of the core:
+//!
+//! - It decides which certificates to accept, presents a renewed one on open connections, and closes
+//!   a connection when the peer's certificate expires or is revoked.
+//! - It keeps a call that waits for a session in order with the other traffic to that peer.
+//! - While the runtime lags, a helper thread keeps renewing [leases](Node::leases). It stops once the
+//!   runtime has made no progress for one lease length, so that a blocked node fails over.
+//!
+//! Its other decisions concern its own machine:
+//!
+//! - It chooses the addresses to advertise, the order of dials, the name server whose response
+//!   counts, and the protocol of a connection on a port that it shares with an Erlang node.
+//! - It refuses a state file that another node has locked, and sets aside one that it cannot use.
+//! - It limits accepted connections, running functions, and the duration of queries to a store.
+//! - It orders and batches ready work, and paces the updates for followers of a large group.
+//! - It stops a node whose last handle is dropped. A `Service` also stops or reloads on a signal,
+//!   and ends a shutdown that hangs.
+//! - It validates its settings, and chooses what to log and measure.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
