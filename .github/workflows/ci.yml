@@ -37,6 +37,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
+      - run: .ci/run extended
         env:
           # Fails instead of skipping the tests under the conditions of a laptop.
           PARTISAN_LAPTOP: required

@@ -15,7 +15,7 @@ use crate::config::unapplied::Unapplied;
 use crate::io::simulated::SimulatedNetwork;
 use crate::io::tls::TlsConfig;
 
-/// The limits of the driver. They bound every queue that it has.
+/// The limits of the driver. They bound its queues, with the three exceptions below.
 ///
 /// # Memory beyond these limits
 ///

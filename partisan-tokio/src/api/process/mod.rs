@@ -66,6 +66,8 @@
 //!
 //! # Graceful shutdown
 //!
+//! The manual has [a timeline](crate::manual::processes#when-a-node-stops) of these phases.
+//!
 //! `Node::shutdown` and `Node::retire` first hand over the node's shards. Running functions and
 //! `AsyncServer` handlers then finish, within 5 s (`driver.process_grace`). In that time, queued
 //! casts also wait for their sessions. They are lost if the dial outlasts the grace period. The
