@@ -152,7 +152,8 @@ async fn typed_call() -> Round {
 async fn order_call() -> Round {
     let server = async_server(2, Checkout).await;
     Round::of_calls(CALLERS, move |_| async move {
-        server.client().place(Order::of_three_lines()).await.expect("a receipt");
+        let reply = server.client().place(Order::of_three_lines()).await;
+        reply.expect("a reply").expect("a receipt");
     })
 }
 
