@@ -357,12 +357,12 @@ impl PublicationGuard<'_> {
 
             // A relay and a local mailbox need one buffer, which each retry would otherwise join again.
             if way == CopyWay::Relayed || forwarder.node == node.id() {
-                parts = [Payload::Parts(&parts).to_bytes(), Bytes::new()];
+                parts = [Payload::of_parts(&parts).to_bytes(), Bytes::new()];
             }
             let options = SendOptions::from_parts(lane.channel, lane.key, way == CopyWay::Relayed)
                 .with_destination(Destination::of(&forwarder.into()));
             let mut send =
-                pin!(node.send_payload(forwarder.node, Payload::Parts(&parts), &options));
+                pin!(node.send_payload(forwarder.node, Payload::of_parts(&parts), &options));
             // Keep waiting on this send until the server chooses a different way.
             let attempted_way = way;
             while way == attempted_way {

@@ -31,6 +31,11 @@ pub(crate) enum Payload<'a> {
 }
 
 impl<'a> Payload<'a> {
+    /// A payload in two parts, of which the second may be empty.
+    pub(crate) const fn of_parts(parts: &'a [Bytes; 2]) -> Self {
+        if parts[1].is_empty() { Self::Shared(&parts[0]) } else { Self::Parts(parts) }
+    }
+
     #[inline]
     pub(crate) fn len(self) -> usize {
         let [start, rest] = self.parts();
@@ -51,7 +56,6 @@ impl<'a> Payload<'a> {
         match self {
             Self::Borrowed(bytes) | Self::Record(bytes) => Bytes::copy_from_slice(bytes),
             Self::Shared(bytes) => bytes.clone(),
-            Self::Parts([whole, rest]) if rest.is_empty() => whole.clone(),
             Self::Parts(_) => self.parts().concat().into(),
         }
     }

@@ -5,9 +5,9 @@
 //! that the two paths never reorder messages. When a mailbox or the event loop is full, the reader
 //! waits, which applies backpressure to the peer through TCP.
 //!
-//! Under a backlog of publications for many topics, the reader reads ahead, so that the core's
-//! [`PublicationMerger`] can merge those of each topic. A connection that keeps up delivers after
-//! each read and in the order of arrival, and adds no latency.
+//! A read that fills the buffer suggests a backlog. If it has publications for many topics, the reader
+//! reads ahead, so that the core's [`PublicationMerger`] can merge those of each topic. Any other read
+//! is delivered at once and in the order of arrival, so a connection that keeps up adds no latency.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -373,7 +373,6 @@ impl Reader {
     /// Returns the number of their frames.
     #[inline]
     fn hold_publications(&mut self) -> usize {
-        // Only a read that fills the buffer shows a backlog.
         if !self.buffer.filled && self.publications.is_empty() {
             return 0;
         }
