@@ -199,7 +199,7 @@ pub fn single(seed: u64, scenario: &Single, findings: &mut Findings) {
 
     let over = |round: &Round| f64::from(round.cost.last_hop) - f64::from(round.flood);
     let measure = "last hop beyond that of a flood, worst";
-    findings.add(name, measure, "≈ 1", at_most(1.0), worst(settled, over));
+    findings.add(name, measure, "–", at_most(1.0), worst(settled, over));
     let (paper, gate) = scenario.last_hop;
     let hops = worst(settled, |round| f64::from(round.cost.last_hop));
     findings.add(name, "last hop, worst", paper, at_most(gate), hops);
