@@ -332,6 +332,17 @@ mod tests {
     }
 
     #[test]
+    fn a_long_publication_that_was_joined_is_not_copied_again() {
+        let parts = [Bytes::from(vec![7; MIN_SHARED_PAYLOAD]), Bytes::new()];
+
+        let mut batch = Batch::default();
+        batch.put_app(&AppHeader::default(), Payload::of_parts(&parts));
+
+        assert_eq!(batch.shared_bytes, MIN_SHARED_PAYLOAD);
+        assert_eq!(Payload::of_parts(&parts).to_bytes().as_ptr(), parts[0].as_ptr());
+    }
+
+    #[test]
     fn records_for_one_destination_share_a_frame_until_another_frame_or_the_limit() {
         let [a, b] = ["a", "b"].map(|it| AppHeader { destination: Destination::name(it).unwrap() });
         // With the kind byte, the header and a record of one byte, this reaches the limit.
