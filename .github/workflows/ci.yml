@@ -45,7 +45,7 @@ jobs:
           # Runs the deployment checks as root, through sudo, and fails instead of skipping them.
           PARTISAN_DEPLOYMENTS: required
 
-  # The two commands of the README. Neither system can run `.ci/run`.
+  # The two commands of the README.
   readme:
     strategy:
       fail-fast: false

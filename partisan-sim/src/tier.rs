@@ -1,7 +1,7 @@
 //! The tiers of this project's own tests. Not part of the API.
 //!
 //! `cargo test` runs the tests in their quick form, with few seeds and small clusters. With
-//! `PARTISAN_TESTS=long`, which `.ci/run` sets, the same tests run in their long form.
+//! `PARTISAN_TESTS=long`, which `.ci/run long` sets, the same tests run in their long form.
 //! `PARTISAN_TESTS=nightly` is the long tier, with still more seeds for its slowest tests.
 
 use std::ops::Range;
@@ -29,7 +29,7 @@ pub fn pick<T>(quick: T, long: T) -> T {
     }
 }
 
-/// Like [`pick`], for a test whose largest form takes too long to run before each merge.
+/// Like [`pick`], for a test whose largest form takes too long for the long tier.
 pub fn pick_with_nightly<T>(quick: T, long: T, nightly: T) -> T {
     let is_nightly = env::var_os(VARIABLE).is_some_and(|tier| tier == "nightly");
     if is_nightly { nightly } else { pick(quick, long) }
