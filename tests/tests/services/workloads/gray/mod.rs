@@ -271,12 +271,12 @@ async fn run(simulation: &Simulation, ledger: &Ledger, fault: Fault, config: Con
         Fault::PowerLoss | Fault::Host(_) => ([PEER, CLIENT], 0..CLIENT + 1),
     };
     let peers: Vec<NodeId> = peers.map(|number| name(number).id()).collect();
-    let span = tier::pick(20 * SECOND, 2 * MINUTE);
+    let span = 2 * MINUTE;
     let start = Instant::now() + 2 * SECOND;
     let end = start + span;
-    let load_ends = end + tier::pick(SECOND, 20 * SECOND);
+    let load_ends = end + 20 * SECOND;
     for caller in callers {
-        tokio::spawn(service.clone().load(caller, tier::pick(16, 50), load_ends));
+        tokio::spawn(service.clone().load(caller, 50, load_ends));
     }
     sleep_until(start).await;
 
@@ -361,6 +361,9 @@ impl Report {
     }
 
     fn check_no_failure(&self, ledger: &Ledger, guarantee: &'static str, since: Instant) {
+        let was_exercised = self.calls.iter().any(|call| call.began >= since);
+        assert!(was_exercised, "the load ends too early to check that {guarantee}");
+
         let failed: Vec<_> = self.failed().filter(|call| call.began >= since).collect();
         ledger.check(guarantee, failed.is_empty(), || {
             let at = failed[0].began - self.fault.start;
