@@ -71,7 +71,7 @@ fn idle_clients_that_cannot_reach_each_other_stop_probing() {
         let probes = count_requests(&service.node(CLIENT), PROBE_OF);
         kill_link(simulation, CLIENT, CLIENT + 1);
         service.start_machine(simulation, CLIENT + 1, Config::default());
-        pass(tier::pick(15 * SECOND, 2 * MINUTE)).await;
+        pass(2 * MINUTE).await;
 
         let probes = probes.load(Relaxed);
         ledger.check("a client is probed only after it joins", matches!(probes, 1..=2), || {
@@ -176,7 +176,11 @@ async fn check_stall(simulation: &Simulation, ledger: &Ledger, callers: &[usize]
 }
 
 fn check_calls(service: &Service, ledger: &Ledger, since: Instant) {
-    for call in service.finish().iter().filter(|call| call.began >= since) {
+    let mut calls = service.finish();
+    calls.retain(|call| call.began >= since);
+    assert!(!calls.is_empty(), "the load ends too early to check the detour");
+
+    for call in calls {
         let is_answered = matches!(call.end, Some((_, Ok(()))));
         ledger.check("no call fails on a detour", is_answered, || format!("{call:?}"));
     }
