@@ -53,3 +53,8 @@ pub struct Ninth;
 #[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.9/snippets.md")]
 pub struct Tenth;
+
+/// The examples in all documentation of 0.1.10, if they differ from those above.
+#[cfg(feature = "released-programs")]
+#[doc = include_str!("../released/programs/0.1.10/snippets.md")]
+pub struct Eleventh;

@@ -1,8 +1,11 @@
-//! The exhaustive types of the protocol in 0.1.1 to 0.1.9.
+//! The exhaustive types of the protocol in 0.1.1 to 0.1.10.
 
 frozen! {
     partisan_proto {
         struct Birth { spec incarnation seed snapshot manager }
+    }
+    partisan_proto::channels {
+        struct LaneId { channel number }
     }
     partisan_proto::config {
         enum ExchangeSelection { Optimized Normal }
