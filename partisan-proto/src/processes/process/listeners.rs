@@ -1,5 +1,7 @@
 //! The processes that receive broadcasts.
 
+use core::ops::Bound;
+
 use crate::types::ordered::OrderedSet;
 use crate::types::{HandlerId, Serial};
 
@@ -18,7 +20,14 @@ impl Listeners {
 
     /// Removes all subscriptions of a process that has exited.
     pub(super) fn forget(&mut self, process: Serial) {
-        self.0.retain(|(_, other)| *other != process);
+        // Visit each handler once, because there are few of them, and each may have many
+        // subscribers.
+        let mut next = self.0.first();
+        while let Some(&(handler, _)) = next {
+            self.remove(handler, process);
+            let after_handler = Bound::Excluded((handler, Serial(u64::MAX)));
+            next = self.0.range((after_handler, Bound::Unbounded)).next();
+        }
     }
 
     /// The processes that subscribed to this handler.

@@ -27,7 +27,8 @@ impl Membership {
 
     /// Removes all entries of a process that has exited.
     pub(super) fn forget_all(&mut self, owner: Serial) {
-        self.waiting.retain(|id| id.owner != owner);
+        let of_owner = MonitorId { owner, number: 0 }..=MonitorId { owner, number: u64::MAX };
+        self.waiting.remove_range(of_owner);
     }
 
     pub(super) fn len(&self) -> usize {

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use crate::interface::NodeFilter;
 use crate::types::ordered::OrderedSet;
-use crate::types::{Instance, NodeSpec, Serial, Tag};
+use crate::types::{Incarnation, Instance, NodeId, NodeSpec, Serial, Tag};
 
 /// The subscriptions, by process and tag.
 #[derive(Debug, Default, Hash)]
@@ -43,7 +43,8 @@ impl Subscriptions {
         for key in gone {
             self.by_owner.remove(&key);
         }
-        self.known.retain(|(other, _)| *other != owner);
+        let instance = |at| Instance { node: NodeId::from_u64(at), incarnation: Incarnation(at) };
+        self.known.remove_range((owner, instance(0))..=(owner, instance(u64::MAX)));
     }
 
     fn of(&self, owner: Serial) -> impl Iterator<Item = &(Serial, Option<Tag>)> {

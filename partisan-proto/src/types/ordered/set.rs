@@ -95,6 +95,17 @@ impl<K: Ord> OrderedSet<K> {
         self.0.remove_below(first);
     }
 
+    /// Takes time in proportion to the keys that it removes.
+    pub fn remove_range(&mut self, range: impl RangeBounds<K>)
+    where
+        K: Copy,
+    {
+        let bounds = (range.start_bound(), range.end_bound());
+        while let Some(&key) = self.range(bounds).next() {
+            self.remove(&key);
+        }
+    }
+
     pub fn range(&self, range: impl RangeBounds<K>) -> Keys<'_, K, ()> {
         Keys(self.0.range(range))
     }
