@@ -1,7 +1,6 @@
 //! The engine of event managers.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,6 +8,7 @@ use core::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use super::handlers::{Handlers, Installed, Owner, Place};
 use super::{
     Answer, Ask, Bus, EventManager, Handled, Handler, HandlerError, HandlerExit, HandlerId, Leaving,
 };
@@ -18,42 +18,23 @@ use crate::processes::behaviour::{
     Beginning, Caller, Engine, Flow, Info, Report, Started, envelope,
 };
 use crate::processes::report::shown;
-use crate::types::{ExitReason, MAX_REASON, ProcessId, ReplyTo, Target};
-
-/// Identifies a handler. A manager never uses a key twice.
-type Key = u64;
+use crate::types::{ExitReason, MAX_REASON, ReplyTo, Target};
 
 /// The engine of event managers.
 pub struct EventEngine<B: Bus> {
     manager: EventManager<B>,
-    /// The newest first.
-    handlers: Vec<Installed<B>>,
-    last: Key,
+    handlers: Handlers<B>,
     /// The event or info that is being dispatched to the handlers.
     round: Option<Round<B>>,
     /// The caller to answer and the handler to remove if the current step panics.
     on_panic: PanicPlan<B>,
 }
 
-/// A handler with its owner.
-struct Installed<B> {
-    key: Key,
-    id: HandlerId,
-    handler: Box<dyn Handler<B>>,
-    owner: Option<Owner>,
-}
-
-/// The owner of a handler, and the monitor on it.
-#[derive(Clone, Copy, Debug)]
-struct Owner {
-    process: ProcessId,
-    monitor: u64,
-}
-
 /// The dispatch of one event or info to all handlers. It is stored so that it survives a panic.
 struct Round<B: Bus> {
     notification: Notification<B>,
-    remaining: VecDeque<Key>,
+    /// The handlers from this place on have not received it yet.
+    next: Place,
     /// The caller that waits until all handlers have received it.
     caller: Option<CallerOf<B>>,
 }
@@ -68,22 +49,17 @@ type CallerOf<B> = Caller<Answer<<B as Bus>::Answer>>;
 /// The caller to answer and the handler to remove after a panic.
 struct PanicPlan<B: Bus> {
     caller: Option<CallerOf<B>>,
-    handler: Option<Key>,
+    handler: Option<Place>,
 }
 
 impl<B: Bus> EventEngine<B> {
     pub(super) const fn new(manager: EventManager<B>) -> Self {
         let on_panic = PanicPlan { caller: None, handler: None };
-        Self { manager, handlers: Vec::new(), last: 0, round: None, on_panic }
+        Self { manager, handlers: Handlers::new(), round: None, on_panic }
     }
 
-    fn position(&self, key: Key) -> Option<usize> {
-        self.handlers.iter().position(|installed| installed.key == key)
-    }
-
-    fn find(&self, id: &HandlerId) -> Result<Key, HandlerError> {
-        let found = self.handlers.iter().find(|installed| installed.id == *id);
-        found.map(|installed| installed.key).ok_or(HandlerError::NotFound)
+    fn find(&self, id: &HandlerId) -> Result<Place, HandlerError> {
+        self.handlers.find(id).ok_or(HandlerError::NotFound)
     }
 
     fn make(
@@ -96,30 +72,10 @@ impl<B: Bus> EventEngine<B> {
         make(args, before).map_err(HandlerError::Refused)
     }
 
-    /// Adds a handler at a position.
-    fn add(
-        &mut self,
-        position: usize,
-        id: HandlerId,
-        handler: Box<dyn Handler<B>>,
-        owner: Option<Owner>,
-    ) {
-        self.last += 1;
-        let position = position.min(self.handlers.len());
-        self.handlers.insert(position, Installed { key: self.last, id, handler, owner });
-    }
-
-    /// Removes a handler, and notifies its owner. Returns its position and the result of its
-    /// `terminate`.
-    fn remove(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        key: Key,
-        why: Leaving,
-    ) -> Option<(usize, Vec<u8>)> {
-        let position = self.position(key)?;
+    /// Removes a handler, and notifies its owner. Returns the result of its `terminate`.
+    fn remove(&mut self, cx: &mut ActorContext<'_>, place: Place, why: Leaving) -> Option<Vec<u8>> {
         // The handler is removed from here on, even if its `terminate` panics.
-        let Installed { id, mut handler, owner, .. } = self.handlers.remove(position);
+        let Installed { id, mut handler, owner } = self.handlers.remove(place)?;
         if let Some(Owner { process, monitor }) = owner {
             cx.demonitor(monitor);
             let exit = HandlerExit { handler: id, why: why.clone() };
@@ -127,23 +83,23 @@ impl<B: Bus> EventEngine<B> {
                 cx.send(&Target::Process(process), payload);
             }
         }
-        Some((position, handler.terminate(why, cx)))
+        Some(handler.terminate(why, cx))
     }
 
-    fn apply_result(&mut self, cx: &mut ActorContext<'_>, key: Key, handled: Handled) {
+    fn apply_result(&mut self, cx: &mut ActorContext<'_>, place: Place, handled: Handled) {
         match handled {
             Handled::Keep => {}
-            Handled::Remove => _ = self.remove(cx, key, Leaving::Removed),
+            Handled::Remove => _ = self.remove(cx, place, Leaving::Removed),
             Handled::Swap { args, by, by_args } => {
-                // The owner of a handler also owns the one that replaces it.
-                let position = self.position(key);
-                let installed = position.and_then(|position| self.handlers.get_mut(position));
-                let owner = installed.and_then(|installed| installed.owner.take());
-                let Some((position, state)) = self.remove(cx, key, Leaving::Swapped(args)) else {
+                let Some(Installed { mut handler, owner, .. }) = self.handlers.remove(place) else {
                     return;
                 };
+                let state = handler.terminate(Leaving::Swapped(args), cx);
+                // The owner of a handler also owns the one that replaces it.
                 match self.make(&by, &by_args, Some(state)) {
-                    Ok(handler) => self.add(position, by, handler, owner),
+                    Ok(handler) => {
+                        self.handlers.insert(place, Installed { id: by, handler, owner })
+                    }
                     Err(_) => self.notify_not_replaced(cx, by, owner),
                 }
             }
@@ -167,27 +123,23 @@ impl<B: Bus> EventEngine<B> {
     }
 
     fn begin_round(&mut self, notification: Notification<B>, caller: Option<CallerOf<B>>) {
-        let remaining = self.handlers.iter().map(|installed| installed.key).collect();
-        self.round = Some(Round { notification, remaining, caller });
+        self.round = Some(Round { notification, next: Place::MIN, caller });
     }
 
     /// Passes the current event or info to the handlers that have not received it yet.
     fn finish_round(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         while let Some(round) = &mut self.round
-            && let Some(key) = round.remaining.pop_front()
+            && let Some((place, Installed { handler, .. })) = self.handlers.first_from(round.next)
         {
-            let known = self.handlers.iter_mut().find(|installed| installed.key == key);
-            let Some(Installed { handler, .. }) = known else {
-                continue;
-            };
+            round.next = place + 1;
             // Record the running handler, so that a panic removes only this one.
-            self.on_panic.handler = Some(key);
+            self.on_panic.handler = Some(place);
             let handled = match &round.notification {
                 Notification::Event(event) => handler.handle_event(event, cx),
                 Notification::Info(info) => handler.handle_info(info, cx),
             };
             self.on_panic.handler = None;
-            self.apply_result(cx, key, handled);
+            self.apply_result(cx, place, handled);
         }
         if let Some(Round { caller: Some(caller), .. }) = self.round.take() {
             caller.reply(cx, &Answer::Done(Ok(())));
@@ -209,14 +161,14 @@ impl<B: Bus> EventEngine<B> {
         cx: &mut ActorContext<'_>,
         id: &HandlerId,
         query: B::Query,
-    ) -> Result<(Key, B::Answer, Handled), HandlerError> {
-        let key = self.find(id)?;
-        let position = self.position(key).ok_or(HandlerError::NotFound)?;
+    ) -> Result<(Place, B::Answer, Handled), HandlerError> {
+        let place = self.find(id)?;
+        let (_, installed) = self.handlers.first_from(place).ok_or(HandlerError::NotFound)?;
         // Record the running handler, so that a panic removes only this one.
-        self.on_panic.handler = Some(key);
-        let (answer, handled) = self.handlers[position].handler.handle_call(query, cx);
+        self.on_panic.handler = Some(place);
+        let (answer, handled) = installed.handler.handle_call(query, cx);
         self.on_panic.handler = None;
-        Ok((key, answer, handled))
+        Ok((place, answer, handled))
     }
 
     fn on_request(
@@ -233,9 +185,9 @@ impl<B: Bus> EventEngine<B> {
                 self.handlers.iter().map(|installed| installed.id.clone()).collect(),
             ),
             Ask::Query(id, query) => match self.query(cx, &id, query) {
-                Ok((key, answer, handled)) => {
+                Ok((place, answer, handled)) => {
                     caller.reply(cx, &Answer::Answered(Ok(answer)));
-                    return self.apply_result(cx, key, handled);
+                    return self.apply_result(cx, place, handled);
                 }
                 Err(error) => Answer::Answered(Err(error)),
             },
@@ -243,26 +195,25 @@ impl<B: Bus> EventEngine<B> {
             Ask::Add { handler: id, args, supervised } => {
                 Answer::Done(self.make(&id, &args, None).map(|handler| {
                     let owner = Self::monitor_owner(cx, supervised, caller);
-                    self.add(0, id, handler, owner);
+                    self.handlers.add(Installed { id, handler, owner });
                 }))
             }
             Ask::Delete { handler, args } => {
-                let state = self.find(&handler).map(|key| {
-                    let (_, state) =
-                        self.remove(cx, key, Leaving::Deleted(args)).unwrap_or_default();
-                    state
-                });
-                Answer::Deleted(state)
+                let found = self.find(&handler);
+                let delete =
+                    |place| self.remove(cx, place, Leaving::Deleted(args)).unwrap_or_default();
+                Answer::Deleted(found.map(delete))
             }
             Ask::Swap { handler, args, by, by_args, supervised } => {
                 // The new handler is added even if the old one is missing. It then inherits no
                 // state.
-                let key = self.find(&handler).ok();
-                let removed = key.and_then(|key| self.remove(cx, key, Leaving::Swapped(args)));
-                let made = self.make(&by, &by_args, removed.map(|(_, state)| state));
+                let place = self.find(&handler).ok();
+                let removed =
+                    place.and_then(|place| self.remove(cx, place, Leaving::Swapped(args)));
+                let made = self.make(&by, &by_args, removed);
                 Answer::Done(made.map(|handler| {
                     let owner = Self::monitor_owner(cx, supervised, caller);
-                    self.add(0, by, handler, owner);
+                    self.handlers.add(Installed { id: by, handler, owner });
                 }))
             }
         };
@@ -270,18 +221,8 @@ impl<B: Bus> EventEngine<B> {
         caller.reply(cx, &answer);
     }
 
-    /// Returns the handler whose owner is watched by this monitor.
-    fn owned_by(&self, monitor: u64) -> Option<Key> {
-        let owned = |installed: &&Installed<B>| {
-            installed.owner.is_some_and(|owner| owner.monitor == monitor)
-        };
-        self.handlers.iter().find(owned).map(|installed| installed.key)
-    }
-
-    fn report_crash(&self, cx: &mut ActorContext<'_>, key: Key, reason: &ExitReason) {
-        let Some(installed) = self.handlers.iter().find(|installed| installed.key == key) else {
-            return;
-        };
+    fn report_crash(&self, cx: &mut ActorContext<'_>, place: Place, reason: &ExitReason) {
+        let Some(installed) = self.handlers.get(place) else { return };
         let handling = self.round.as_ref().map(|round| match &round.notification {
             Notification::Event(event) => shown(event),
             Notification::Info(info) => shown(info),
@@ -295,8 +236,8 @@ impl<B: Bus> EventEngine<B> {
     }
 
     fn remove_all(&mut self, cx: &mut ActorContext<'_>, reason: &ExitReason) {
-        while let Some(key) = self.handlers.first().map(|installed| installed.key) {
-            self.remove(cx, key, Leaving::Stopped(reason.clone()));
+        while let Some((place, _)) = self.handlers.first_from(Place::MIN) {
+            self.remove(cx, place, Leaving::Stopped(reason.clone()));
         }
     }
 }
@@ -309,7 +250,7 @@ impl<B: Bus> Engine for EventEngine<B> {
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {
         for (id, args) in core::mem::take(&mut self.manager.initial_handlers) {
             match self.make(&id, &args, None) {
-                Ok(handler) => self.add(0, id, handler, None),
+                Ok(handler) => self.handlers.add(Installed { id, handler, owner: None }),
                 Err(error) => {
                     let text = error.to_string();
                     let cut = &text.as_bytes()[..text.len().min(MAX_REASON)];
@@ -343,9 +284,9 @@ impl<B: Bus> Engine for EventEngine<B> {
 
     fn info(&mut self, cx: &mut ActorContext<'_>, info: Info) -> Flow {
         if let Info::Signal(Signal::Down { number, reason, .. }) = &info
-            && let Some(key) = self.owned_by(*number)
+            && let Some(place) = self.handlers.owned_by(*number)
         {
-            self.remove(cx, key, Leaving::OwnerEnded(reason.clone()));
+            self.remove(cx, place, Leaving::OwnerEnded(reason.clone()));
             return ControlFlow::Continue(());
         }
         let notification =
@@ -359,9 +300,9 @@ impl<B: Bus> Engine for EventEngine<B> {
         if let Some(caller) = self.on_panic.caller.take() {
             caller.reply(cx, &Answer::Answered(Err(HandlerError::Crashed(reason.clone()))));
         }
-        if let Some(key) = self.on_panic.handler.take() {
-            self.report_crash(cx, key, &reason);
-            self.remove(cx, key, Leaving::Crashed(reason));
+        if let Some(place) = self.on_panic.handler.take() {
+            self.report_crash(cx, place, &reason);
+            self.remove(cx, place, Leaving::Crashed(reason));
         }
         self.finish_round(cx)
     }

@@ -45,6 +45,7 @@
 //!   when its owner exits, and the owner gets a [`HandlerExit`] when the handler is removed.
 
 mod engine;
+mod handlers;
 #[cfg(test)]
 mod tests;
 
