@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use core::task::{Context, Waker};
 
 use super::effects::Awaited;
-use super::mailboxes::{Entry, Key};
+use super::mailboxes::Key;
 use super::{HostEvent, Process, ProcessHost, State, next_serial};
 use crate::interface::declaration::Declaration;
 use crate::interface::{Command, Event, ProcessAct, Signal, SpawnOptions};
@@ -205,7 +205,7 @@ impl ProcessHost {
     pub(super) fn signal(&mut self, process: Serial, signal: Signal) {
         // A suspended process does not receive its signals. They only start or terminate it.
         let Some(Process { state: State::Held(spawn), .. }) = self.processes.get(&process) else {
-            return self.put(Key::Process(process), Entry::Other(Input::Signal(signal)));
+            return self.put(Key::Process(process), signal.into());
         };
         match spawn.on_signal(process, &signal) {
             Some(Release::Start(events)) => {

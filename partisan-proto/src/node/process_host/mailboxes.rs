@@ -7,11 +7,11 @@ use alloc::vec::Vec;
 use super::{Head, HostEvent, HostOptions, ProcessHost};
 use crate::interface::{Delivery, Receivers, Signal};
 use crate::node::Node;
-use crate::processes::host::{Directory, Intake, NameRefused, Queued, Runner};
+use crate::processes::host::{Directory, Intake, NameRefused, Queued, Runner, SignalIndex};
 use crate::processes::mailbox::{
     Admission, Arrival, FlowControl, INBOX_GRACE, Load, Revoked, Sender,
 };
-use crate::processes::{Addressee, Input, Offer};
+use crate::processes::{Actor, Addressee, Input, Offer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{HandlerId, Instant, ProcessId, ProcessName, ReplyTo, Serial};
 use crate::wire::Destination;
@@ -44,7 +44,9 @@ pub(super) struct Mailbox {
     pub(super) destination: Destination,
     pub(super) admission: Admission,
     /// The first entry is never a revoked signal.
-    pub(super) entries: VecDeque<Entry>,
+    entries: VecDeque<Entry>,
+    /// The signals that were moved out of `entries` while the actor accepted only urgent ones.
+    signals: SignalIndex,
     revoked: Revoked,
     /// The local sends that are blocked on this mailbox, oldest first.
     senders: VecDeque<Head>,
@@ -100,7 +102,7 @@ impl ProcessHost {
 
     /// Takes the next message from the inbox, or from a mailbox of [`ProcessHost::open`].
     pub fn recv(&mut self, destination: &Destination) -> Option<Delivery> {
-        match self.mailboxes.take(self.mailboxes.find_open(destination)?, 0)? {
+        match self.mailboxes.take(self.mailboxes.find_open(destination)?)? {
             Entry::Message(delivery) => Some(delivery),
             Entry::Other(_) => None,
         }
@@ -208,7 +210,7 @@ impl ProcessHost {
             _ => None,
         });
         if let Some(signal) = Signal::report_missed(trailing, handler, count) {
-            self.put(key, Entry::Other(Input::Signal(signal)));
+            self.put(key, signal.into());
         }
     }
 
@@ -239,8 +241,7 @@ impl ProcessHost {
         }
         mailbox.entries.push_back(entry);
         let is_first = mailbox.entries.len() == 1;
-        // A message behind other entries cannot make the receiver runnable. Skip the check, because
-        // it would scan the whole mailbox of an actor that accepts no work.
+        // A message behind other entries cannot make the receiver runnable.
         if is_first || bytes.is_none() {
             self.on_entry(key, is_first);
         }
@@ -250,7 +251,9 @@ impl ProcessHost {
     pub(super) fn notify_capacity(&mut self, process: Serial) {
         let key = Key::Process(process);
         if let Some(mailbox) = self.mailboxes.all.get_mut(&key) {
-            mailbox.entries.push_front(Entry::Other(Input::Signal(Offer::ROOM)));
+            if let Some(signal) = mailbox.signals.push_front(Offer::ROOM) {
+                mailbox.entries.push_front(signal.into());
+            }
             let is_first = false;
             self.on_entry(key, is_first);
         }
@@ -336,11 +339,28 @@ impl Mailboxes {
         self.all.get(&key)
     }
 
-    /// Removes an entry from a mailbox. If that frees capacity, wakes the oldest blocked sender.
-    pub(super) fn take(&mut self, key: Key, position: usize) -> Option<Entry> {
+    /// Removes the first entry of a mailbox.
+    pub(super) fn take(&mut self, key: Key) -> Option<Entry> {
+        self.take_with(key, Mailbox::take_first)
+    }
+
+    /// Removes the entry that an actor handles next.
+    pub(super) fn take_for(&mut self, runner: &Runner) -> Option<Entry> {
+        self.take_with(Key::Process(runner.me().serial), |mailbox| match runner.intake() {
+            Intake::All => mailbox.take_first(),
+            Intake::Urgent => mailbox.scanned().take_urgent(runner.actor()).map(Entry::from),
+            Intake::Nothing => None,
+        })
+    }
+
+    /// If removing an entry frees capacity, this wakes the oldest blocked sender.
+    fn take_with(
+        &mut self,
+        key: Key,
+        take: impl FnOnce(&mut Mailbox) -> Option<Entry>,
+    ) -> Option<Entry> {
         let mailbox = self.all.get_mut(&key)?;
-        let entry = mailbox.entries.remove(position)?;
-        mailbox.revoked.trim(&mut mailbox.entries, Entry::as_signal);
+        let entry = take(mailbox)?;
         if let Some(bytes) = entry.bytes() {
             mailbox.admission.remove(bytes, &mut self.flow);
         }
@@ -390,9 +410,9 @@ impl Mailboxes {
 
     /// Removes the queued signals of a monitor, call or timer that the process has canceled.
     pub(super) fn revoke(&mut self, process: Serial, number: u64) {
-        if let Some(mailbox) =
-            self.all.get_mut(&Key::Process(process)).filter(|one| one.has_signals())
-        {
+        let Some(mailbox) = self.all.get_mut(&Key::Process(process)) else { return };
+        mailbox.signals.revoke(number);
+        if mailbox.has_signal_entries() {
             mailbox.revoked.revoke(number, &mut mailbox.entries, Entry::as_signal);
         }
     }
@@ -425,31 +445,64 @@ impl Mailbox {
             destination,
             admission,
             entries: VecDeque::new(),
+            signals: SignalIndex::NONE,
             revoked: Revoked::NONE,
             senders: VecDeque::new(),
             offerers: Vec::new(),
         }
     }
 
-    /// The position of the entry that an actor handles next.
-    pub(super) fn next_position(&self, runner: &Runner) -> Option<usize> {
+    /// Whether the actor accepts one of the entries now.
+    pub(super) fn has_input_for(&mut self, runner: &Runner) -> bool {
         match runner.intake() {
-            Intake::All => (!self.entries.is_empty()).then_some(0),
-            // Avoid scanning the mailbox if it holds no signal.
-            Intake::Urgent if self.has_signals() => {
-                let is_revoked = |entry: &Entry| {
-                    entry.as_signal().is_some_and(|signal| self.revoked.contains(signal))
-                };
-                let mut live =
-                    self.entries.iter().enumerate().filter(|(_, entry)| !is_revoked(entry));
-                let index = runner.next_position(live.clone().map(|(_, entry)| entry.into()))?;
-                live.nth(index).map(|(position, _)| position)
-            }
-            Intake::Urgent | Intake::Nothing => None,
+            Intake::All => !self.entries.is_empty() || self.signals.due().is_some(),
+            Intake::Urgent => self.scanned().urgent(runner.actor()).is_some(),
+            Intake::Nothing => false,
         }
     }
 
-    fn has_signals(&self) -> bool {
+    /// A copy of the entry that [`Mailboxes::take_for`] would return.
+    pub(super) fn peek(&self, runner: &Runner) -> Option<Entry> {
+        match runner.intake() {
+            Intake::All => {
+                let due = self.signals.due().cloned().map(Entry::from);
+                due.or_else(|| self.entries.front().cloned())
+            }
+            Intake::Urgent => self.peek_urgent(runner.actor()).map(Entry::from),
+            Intake::Nothing => None,
+        }
+    }
+
+    fn peek_urgent(&self, actor: &dyn Actor) -> Option<Signal> {
+        let indexed = self.signals.urgent(actor).cloned();
+        if indexed.is_some() || !self.has_signal_entries() {
+            return indexed;
+        }
+        // This is rare, because a scan precedes each `HostEvent::Ready` of a full actor.
+        let mut signals = self.signals.clone();
+        signals.scan([&mut self.entries.clone()], &self.revoked);
+        signals.take_urgent(actor)
+    }
+
+    fn take_first(&mut self) -> Option<Entry> {
+        if let Some(signal) = self.signals.take_due() {
+            return Some(signal.into());
+        }
+        let entry = self.entries.pop_front()?;
+        self.signals.on_entry_taken();
+        self.revoked.trim(&mut self.entries, Entry::as_signal);
+        Some(entry)
+    }
+
+    /// Returns the index, with all signals of the mailbox in it.
+    fn scanned(&mut self) -> &mut SignalIndex {
+        if self.has_signal_entries() {
+            self.signals.scan([&mut self.entries], &self.revoked);
+        }
+        &mut self.signals
+    }
+
+    fn has_signal_entries(&self) -> bool {
         self.entries.len() > self.admission.load().messages
     }
 }
@@ -471,6 +524,12 @@ impl Entry {
             }
             Self::Other(Input::Signal(_)) => None,
         }
+    }
+}
+
+impl From<Signal> for Entry {
+    fn from(signal: Signal) -> Self {
+        Self::Other(Input::Signal(signal))
     }
 }
 

@@ -392,14 +392,13 @@ impl ProcessHost {
     /// Runs one step of an actor, for a [`HostEvent::Ready`]. That event comes again if the actor
     /// has more to do.
     pub fn run(&mut self, now: Instant, process: Serial) {
-        let position = self.next_position(process);
         let Some(entry) = self.processes.get_mut(&process) else { return };
         entry.is_ready = false;
         if matches!(entry.state, State::Starting) {
             entry.state = State::Running;
             self.step(now, process, Runner::start);
-        } else if let Some(input) =
-            position.and_then(|at| self.mailboxes.take(Key::Process(process), at))
+        } else if entry.is_running()
+            && let Some(input) = self.mailboxes.take_for(&entry.runner)
         {
             self.step(now, process, |runner, step| runner.handle(step, input.into()));
         }
@@ -446,15 +445,15 @@ impl ProcessHost {
     /// A copy of the input that [`ProcessHost::run`] would give to an actor now.
     #[must_use]
     pub fn peek(&self, process: Serial) -> Option<Input> {
-        let mailbox = self.mailboxes.get(Key::Process(process))?;
-        mailbox.entries.get(self.next_position(process)?).cloned().map(Input::from)
+        let entry = self.processes.get(&process).filter(|entry| entry.is_running())?;
+        self.mailboxes.get(Key::Process(process))?.peek(&entry.runner).map(Input::from)
     }
 
     /// Takes the next input of an [attached](ProcessHost::attach) process.
     pub fn receive(&mut self, process: Serial) -> Option<Input> {
         loop {
             let entry = self.processes.get_mut(&process).filter(|entry| entry.is_attached())?;
-            let input = self.mailboxes.take(Key::Process(process), 0)?.into();
+            let input = self.mailboxes.take(Key::Process(process))?.into();
             entry.runner.output_mut().on_step(Some(&input));
             if self.admits(process, &input) {
                 return Some(input);
@@ -499,7 +498,7 @@ impl ProcessHost {
 
     /// The actors that have run their first step, by number.
     pub fn actors(&self) -> impl Iterator<Item = (ProcessId, &dyn Actor)> {
-        let running = self.processes.values().filter(|one| matches!(one.state, State::Running));
+        let running = self.processes.values().filter(|one| one.is_running());
         running.map(|one| (one.runner.me(), one.runner.actor() as &dyn Actor))
     }
 
@@ -548,20 +547,21 @@ impl ProcessHost {
         self.schedule(process);
     }
 
-    /// The position of the input that a running actor takes next.
-    fn next_position(&self, process: Serial) -> Option<usize> {
-        let entry =
-            self.processes.get(&process).filter(|one| matches!(one.state, State::Running))?;
-        let mailbox = self.mailboxes.get(Key::Process(process))?;
-        mailbox.next_position(&entry.runner)
-    }
-
     /// Queues a [`HostEvent::Ready`] for an actor that has work to do, unless one is already
     /// pending.
     fn schedule(&mut self, process: Serial) {
-        let Some(entry) = self.processes.get(&process).filter(|one| !one.is_ready) else { return };
-        if matches!(entry.state, State::Starting) || self.next_position(process).is_some() {
-            self.processes.entry(process).and_modify(|entry| entry.is_ready = true);
+        let Some(entry) = self.processes.get_mut(&process).filter(|one| !one.is_ready) else {
+            return;
+        };
+        entry.is_ready = match entry.state {
+            State::Starting => true,
+            State::Running => {
+                let mailbox = self.mailboxes.all.get_mut(&Key::Process(process));
+                mailbox.is_some_and(|mailbox| mailbox.has_input_for(&entry.runner))
+            }
+            State::Spawning | State::Held(_) | State::Attached => false,
+        };
+        if entry.is_ready {
             self.ready.push_back(process);
         }
     }
@@ -576,6 +576,10 @@ impl ProcessHost {
 }
 
 impl Process {
+    const fn is_running(&self) -> bool {
+        matches!(self.state, State::Running)
+    }
+
     const fn is_attached(&self) -> bool {
         matches!(self.state, State::Attached)
     }

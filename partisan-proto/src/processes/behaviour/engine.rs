@@ -135,6 +135,12 @@ pub trait Engine: fmt::Debug + Send {
         false
     }
 
+    /// The lowest number, from `from` on, for which [`Engine::awaits`] may be true.
+    #[doc(hidden)]
+    fn next_awaited(&self, from: u64) -> Option<u64> {
+        Some(from)
+    }
+
     /// Offers a signal to the pending handler.
     ///
     /// # Errors

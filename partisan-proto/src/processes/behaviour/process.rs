@@ -585,6 +585,10 @@ impl<E: Engine> Actor for Behaviour<E> {
         self.engine.awaits(number)
     }
 
+    fn next_awaited(&self, from: u64) -> Option<u64> {
+        self.engine.next_awaited(from)
+    }
+
     #[inline]
     fn running_handler(&self) -> Option<u64> {
         self.progress().0

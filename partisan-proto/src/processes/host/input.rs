@@ -28,8 +28,8 @@ impl<'a> From<&'a Input> for Queued<'a> {
 }
 
 /// Returns the position of the first signal that may overtake the queued messages and requests.
-/// Drivers call this while [`Output::is_congested`](super::Output::is_congested) or
-/// [`Actor::is_full`] is true.
+/// An actor gets only such signals while [`Output::is_congested`](super::Output::is_congested) or
+/// [`Actor::is_full`] is true. This searches the whole mailbox, so the drivers use a `SignalIndex`.
 ///
 /// A signal that reports an exit or a closed session stays behind the messages and requests from
 /// the same node, because it promises that nothing more arrives from there. It overtakes them only
@@ -53,15 +53,18 @@ pub fn urgent_signal<'a>(
             // A signal about an exit or a session must not overtake earlier messages from that
             // node, unless the actor is waiting for this very signal.
             ended_on(signal).is_none_or(|node| !senders.contains(&node))
-                || signal
-                    .number()
-                    .is_some_and(|number| caught(|| actor.awaits(number)).unwrap_or(true))
+                || signal.number().is_some_and(|number| is_awaited(actor, number))
         }
     })
 }
 
+/// If the actor panics here, it gets the signal, because it might otherwise wait forever.
+pub(super) fn is_awaited(actor: &(impl Actor + ?Sized), number: u64) -> bool {
+    caught(|| actor.awaits(number)).unwrap_or(true)
+}
+
 /// If a signal reports an exit or a change of session, returns the node that it concerns.
-fn ended_on(signal: &Signal) -> Option<NodeId> {
+pub(super) fn ended_on(signal: &Signal) -> Option<NodeId> {
     match signal {
         Signal::Down { target, .. } => Some(target.node()),
         Signal::Exit { from, .. } if from.serial != Serial::NODE => Some(from.node),

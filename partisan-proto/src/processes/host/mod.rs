@@ -10,7 +10,7 @@
 //! | `Runner` | when an actor receives an input, and what happens when it panics |
 //! | `Dispatcher` | how the effects of a step are performed, and the order of retries |
 //! | `Output` | which effects of an actor are queued for a slow receiver, and how many may be |
-//! | `urgent_signal` | which input an actor gets while it is under backpressure |
+//! | `urgent_signal`, `SignalIndex` | which input an actor gets while it is under backpressure |
 //! | `Directory` | which mailbox a name, an alias or a process ID resolves to |
 //! | [`Service`] | which servers belong to the library, and how they start |
 //! | [`Stop`] | the order in which processes exit during a graceful shutdown |
@@ -58,6 +58,7 @@ mod report_limit;
 mod retries;
 mod runner;
 mod sender;
+mod signal_index;
 mod spared;
 mod stop;
 mod supervised;
@@ -77,6 +78,7 @@ pub use queue::Place;
 pub use report_limit::ReportLimit;
 pub use runner::{Intake, Runner, Step};
 pub use sender::Sender;
+pub use signal_index::SignalIndex;
 pub(crate) use stop::UNSENT_TIMEOUT;
 pub use stop::{PROCESS_GRACE, Stop, StopStep};
 

@@ -104,6 +104,13 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         false
     }
 
+    /// The lowest number, from `from` on, for which [`Actor::awaits`] may be true. It spares the
+    /// driver a question about each queued signal.
+    #[doc(hidden)]
+    fn next_awaited(&self, from: u64) -> Option<u64> {
+        Some(from)
+    }
+
     /// The number of the handler that is in progress, for actors whose handlers can span several
     /// steps. Each handler has a different number. A graceful shutdown lets it finish.
     fn running_handler(&self) -> Option<u64> {

@@ -623,6 +623,11 @@ impl Actor for KeyedProcess {
         number == self.monitor || self.server.as_ref().is_some_and(|server| server.awaits(number))
     }
 
+    fn next_awaited(&self, from: u64) -> Option<u64> {
+        let of_server = self.server.as_ref().and_then(|server| server.next_awaited(from));
+        of_server.into_iter().chain((self.monitor >= from).then_some(self.monitor)).min()
+    }
+
     fn stops_its_children(&self) -> bool {
         self.server.as_ref().is_some_and(|server| server.stops_its_children())
     }

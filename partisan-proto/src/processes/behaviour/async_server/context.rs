@@ -188,6 +188,10 @@ impl AsyncContext {
         self.state().awaited.contains_key(&number)
     }
 
+    pub(super) fn next_awaited(&self, from: u64) -> Option<u64> {
+        self.state().awaited.range(from..).next().map(|(number, _)| *number)
+    }
+
     fn state(&self) -> MutexGuard<'_, SharedState> {
         lock(&self.shared.state)
     }

@@ -240,6 +240,10 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         self.cx.as_ref().is_some_and(|shared| shared.awaits(number))
     }
 
+    fn next_awaited(&self, from: u64) -> Option<u64> {
+        self.cx.as_ref()?.next_awaited(from)
+    }
+
     fn signal(&mut self, cx: &mut ActorContext<'_>, signal: Signal) -> Result<Flow, Signal> {
         let unclaimed = match &self.cx {
             Some(shared) => shared.deliver_signal(signal),
