@@ -31,9 +31,7 @@ use super::pubsub::{Backend, PubSub};
 use crate::driver::services::Slot;
 use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
-use crate::{
-    Node, Process, RequestError, SendError, ServerStartError, SpawnOptions, StartOptions, View,
-};
+use crate::{Node, Process, RequestError, SendError, ServerStartError, SpawnOptions, View};
 
 pub use any_member::AnyMember;
 
@@ -126,6 +124,10 @@ impl Node {
     /// The first use of groups or cluster names on a node starts its group server, which must then
     /// synchronize with the other nodes. So use them early on each node that needs them.
     ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the group server may still start, and
+    /// then works as usual.
+    ///
     /// # Errors
     /// [`GroupError::Name`] if the name is too long; [`GroupError::Start`].
     pub async fn group(&self, name: &str) -> Result<Group, GroupError> {
@@ -158,8 +160,12 @@ impl Node {
     /// A node that has just started or joined first synchronizes the names with its cluster. It
     /// waits up to [`NAME_PATIENCE`] for unresponsive peers, or 1.5 times that on slow links. A
     /// node that is still looking for its cluster first waits up to [`NAME_PATIENCE`] for a
-    /// session. If you drop the future during that first wait, nothing is registered. If you drop
-    /// it later, the name may be registered, and [`Node::unregister_in_cluster`] frees it.
+    /// session.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped while the node waits for its first session, nothing is registered.
+    /// If it is dropped later, the name may be registered, and [`Node::unregister_in_cluster`]
+    /// frees it.
     ///
     /// # Errors
     /// [`GroupError::Taken`] if this node knows another process with the name; others of
@@ -224,7 +230,7 @@ impl Node {
     }
 
     pub(super) async fn is_service_missing(&self, server: &Target) -> bool {
-        self.budget.spend().await;
+        self.spend_budget().await;
         self.driver.mailboxes.of_process(server).is_none()
     }
 
@@ -236,13 +242,8 @@ impl Node {
         slot: &Slot<S>,
     ) -> Result<(), ServerStartError> {
         let Target::Name(_, name) = server.target() else { return Ok(()) };
-        // Trap exits, so that the server can notify its peers when the node shuts down.
-        let options = StartOptions::default().name(name.clone()).trap_exit();
-        match self.for_service().start_server_with(options, ServerProcess::new(slot.server())).await
-        {
-            Ok(_) | Err(ServerStartError::AlreadyStarted(_)) => Ok(()),
-            Err(error) => Err(error),
-        }
+        let server = Box::new(ServerProcess::new(slot.server()));
+        self.for_service().start_service(name.clone(), server, || {}).await
     }
 
     pub(super) async fn call_groups<T>(&self, request: Request<T>) -> Result<T, GroupError> {
@@ -408,7 +409,10 @@ impl Group {
 }
 
 impl MemberChanges {
-    /// Receives the next change, or `None` once the node has stopped. This method is cancel safe.
+    /// Receives the next change, or `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no change is lost.
     pub async fn recv(&mut self) -> Option<MemberChange> {
         self.next().await
     }

@@ -16,12 +16,13 @@ use partisan_proto::processes::keyed::{
     CreateServer, KEYED_PREFIX, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, MAX_KEY,
 };
 use partisan_proto::types::{CallError, Failure, NotWritten, ProcessId};
+use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 
 use crate::api::Node;
 use crate::api::calls::Method;
 use crate::api::leases::Leases;
-use crate::api::process::actor::{NestedCall, is_in_keyed_server};
+use crate::api::process::actor::{NestedCall, actor_task, is_in_keyed_server};
 use crate::driver::calls::keyed::KeyedStats;
 use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
@@ -99,8 +100,9 @@ impl<P: Protocol> Keyed<P> {
     /// the servers on any host. `create` builds the server for a key, as in
     /// `|activation| Room::new(activation)`.
     ///
-    /// This is not cancel safe: if you drop the future, the node may become a host anyway, and you
-    /// have no handle.
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the node does not become a host, and
+    /// you can call it again.
     ///
     /// # Errors
     /// As [`Node::spawn_with`]. If the node already has this kind, the error says that the name is
@@ -118,6 +120,9 @@ impl<P: Protocol> Keyed<P> {
 
     /// Returns a handle for calling this kind of server from a node that hosts none of them. The
     /// program needs only their message types: `Keyed::<Messages<Call, Reply>>::client`.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, you can call it again.
     ///
     /// # Errors
     /// As [`Keyed::start`].
@@ -184,9 +189,11 @@ impl<P: Protocol> Keyed<P> {
         }
     }
 
-    /// Calls the server for a key and waits for the reply, up to the
-    /// [handle's timeout](Keyed::with_timeout). If you drop the future, the request may still be
-    /// executed until that timeout.
+    /// Calls the server for a key and waits for the reply, up to the [handle's
+    /// timeout](Keyed::with_timeout).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the request may still be executed until its timeout.
     ///
     /// # Errors
     /// [`KeyedError`], which says whether the request [may have run](KeyedError::may_have_run).
@@ -269,7 +276,7 @@ impl<P: Protocol> Keyed<P> {
         };
         if node.driver.has_stopped() {
             // Spend coop budget, so that a caller's retry loop still yields.
-            node.budget.spend().await;
+            node.spend_budget().await;
             return Err(KeyedError::of_router(CallError::Failed(Failure::NoProcess)));
         }
 
@@ -404,14 +411,30 @@ fn spawn_router<'a>(
     let router = router.not_counting(node.driver.own.id);
     let router = router.sharing_limits(&node.driver.keyed_limits);
     let counts = router.counts();
-    let spawn = SpawnOptions::default().name(options.router_name().clone()).trap_exit();
-    let router = node.spawn_actor_with(spawn, router.sharing(locations.clone()));
-    Boxed::new(async {
+    let router = Box::new(router.sharing(locations.clone()));
+    let name = options.router_name().clone();
+    Boxed::new(async move {
         if KeyRouter::needs_groups(node.config()) {
             // Ignore the error, because the same cause also fails the router's start below.
             _ = node.start_groups().await;
         }
-        Ok((router.await?, locations, counts))
+
+        // The router waits until this future completes. If the future is dropped before that, the
+        // router is killed, and must not have taken any shards.
+        let (release, released) = oneshot::channel();
+        let spawn = SpawnOptions::default().name(name.clone()).trap_exit();
+        let spawned = node.spawn_owned_task(spawn, |process| {
+            let task = actor_task(process, router, Some(&name));
+            Box::pin(async {
+                if released.await.is_ok() {
+                    task.await;
+                }
+            })
+        });
+        let mut guard = spawned.await?;
+        guard.release();
+        _ = release.send(());
+        Ok((guard.process(), locations, counts))
     })
 }
 

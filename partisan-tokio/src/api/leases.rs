@@ -15,7 +15,7 @@ use partisan_proto::types::NameError;
 use partisan_proto::{NodeId, ProcessId, ProcessName};
 use thiserror::Error;
 
-use super::behaviour::{ServerStartError, StartOptions};
+use super::behaviour::ServerStartError;
 use super::calls::RequestError;
 use super::client::{WithdrawOnDrop, of_call};
 use crate::api::Node;
@@ -92,9 +92,8 @@ impl Node {
     ///
     /// Call this on each voter right after it starts, and on each node whose processes need a
     /// lease, always with the same options. A voter is then not [ready](Node::ready) until it can
-    /// vote, which takes one lease duration unless it is a
-    /// [single node](LeaseOptions::single_node). The lease server may start even if the future is
-    /// dropped.
+    /// vote, which takes one lease duration unless it is a [single
+    /// node](LeaseOptions::single_node).
     ///
     /// ```
     /// use partisan_tokio::leases::LeaseOptions;
@@ -138,6 +137,10 @@ impl Node {
     /// The helper thread does not open or accept connections, so a connection that breaks during an
     /// overload may return too late. The service simulator has no helper thread.
     ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the lease server may still start, and
+    /// then works as usual.
+    ///
     /// # Errors
     /// [`LeaseError::Start`]; [`LeaseError::OtherOptions`] if the node already uses other options.
     pub async fn leases(&self, options: LeaseOptions) -> Result<Leases, LeaseError> {
@@ -152,13 +155,10 @@ impl Node {
         options.voter_names().iter().for_each(|voter| self.driver.names.learn(voter));
         let name = ProcessName::new(LEASE_SERVER)?;
         let server = ServerProcess::new(self.lease_server(&options).await?);
-        // Trap exits, so that the server can stop the lease holders before the node shuts down.
-        let start = StartOptions::default().name(name.clone()).trap_exit();
-        match self.start_server_with(start, server).await {
-            Ok(_) => self.driver.set_max_stall(options.max_stall()),
-            Err(ServerStartError::AlreadyStarted(_)) => {}
-            Err(error) => return Err(error.into()),
-        }
+        let driver = Arc::clone(&self.driver);
+        let max_stall = options.max_stall();
+        self.start_service(name, Box::new(server), move || driver.set_max_stall(max_stall)).await?;
+
         let reading = self.driver.machine.read_clocks();
         let clocks = Arc::new(Mutex::new(Clocks::new(reading, self.driver.clock())));
         let client = client::Leases::new(&options, self.driver.own.number());
@@ -190,8 +190,11 @@ impl Leases {
     /// Acquires a lease for a local process. The node renews it until the process exits or releases
     /// it, and kills the process if renewal fails.
     ///
-    /// If the request fails or its future is dropped, it leaves no lease behind. A lease that the
-    /// process acquired through another request is unaffected.
+    /// If the request fails, it leaves no lease behind. A lease that the process acquired through
+    /// another request is unaffected.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, it leaves no lease behind.
     ///
     /// # Errors
     /// [`LeaseError`].
@@ -273,11 +276,14 @@ impl Lease {
     /// system suspend it waits for a renewal. A lease that expired during a suspend is lost. The
     /// lease of a [single node](LeaseOptions::single_node) never expires.
     ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the lease is unaffected.
+    ///
     /// # Errors
     /// [`LeaseError::Ended`] or [`LeaseError::Unavailable`] if the lease is lost;
     /// [`LeaseError::Request`].
     pub async fn check(&mut self) -> Result<(), LeaseError> {
-        self.leases.node.budget.spend().await;
+        self.leases.node.spend_budget().await;
         let mut has_asked = false;
         while !self.is_valid() {
             // Back off before every query but the first.

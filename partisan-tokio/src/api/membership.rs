@@ -118,7 +118,7 @@ impl Node {
         deadline: Duration,
         condition: impl Fn(&View) -> bool,
     ) -> Result<(), NodeError> {
-        self.budget.spend().await;
+        self.spend_budget().await;
         let until = async {
             let mut version = self.driver.version.subscribe();
             loop {
@@ -206,6 +206,9 @@ impl Node {
     /// Joins the contact's cluster, and waits until every lane to the contact is open and its
     /// members are known: see [`Command::SyncJoin`]. Returns the node through which this one
     /// joined.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a join that has begun continues. [`Node::cancel_join`] ends it.
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::JoinTimeout`] when the deadline has passed. The join then

@@ -14,11 +14,10 @@ impl Node {
     /// receiver's mailbox. With a label, messages are delivered in causal order: see
     /// [`delivery`](partisan_proto::messaging::delivery).
     ///
-    /// Dropping the future does not cancel the message. If the receiving node is not connected, or
-    /// is not a known member, the message stays pending until it expires. If this node leaves the
-    /// cluster or is removed from it, pending messages fail with that error. A message to a name
-    /// stays pending until the name is registered. A message to a process that has exited fails
-    /// with [`CommandError::NoReceiver`].
+    /// If the receiving node is not connected, or is not a known member, the message stays pending
+    /// until it expires. If this node leaves the cluster or is removed from it, pending messages
+    /// fail with that error. A message to a name stays pending until the name is registered. A
+    /// message to a process that has exited fails with [`CommandError::NoReceiver`].
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -36,6 +35,9 @@ impl Node {
     /// # }
     /// ```
     ///
+    /// # Cancel safety
+    /// Dropping the future does not cancel the message.
+    ///
     /// # Errors
     /// [`SendError::Command`], with the reason why the message is not known to have arrived.
     #[doc(alias("at least once", "ack"))]
@@ -45,7 +47,6 @@ impl Node {
 
     /// Like [`Node::send_reliable`], but returns as soon as this node has queued the message, so
     /// one task can have many messages in flight. They are sent in the order of these calls.
-    /// Cancel safe: if this future is dropped, nothing is sent.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -64,6 +65,9 @@ impl Node {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, nothing is sent.
     ///
     /// # Errors
     /// [`SendError::Stopped`]. The handle reports all other errors, including too many messages in

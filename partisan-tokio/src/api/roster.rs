@@ -93,7 +93,10 @@ impl Node {
 }
 
 impl RosterEvents {
-    /// The next event, or `None` once the node has stopped. Cancel safe.
+    /// The next event, or `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no event is lost.
     pub async fn recv(&mut self) -> Option<RosterEvent> {
         self.next().await
     }

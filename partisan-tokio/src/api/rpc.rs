@@ -2,6 +2,8 @@
 //!
 //! Modeled on `partisan_rpc` and `partisan_erpc`, with the failure classes of Erlang's `erpc`.
 
+mod held_spawn;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,19 +12,21 @@ use partisan_proto::driver::built_in::{
     IS_ALIVE, PROCESS_INFO, PROCESSES, SPAWN, SpawnRequest, WHEREIS,
 };
 use partisan_proto::driver::call::SharedCallers;
-use partisan_proto::interface::{Call, ProcessAct, Server};
+use partisan_proto::interface::{Call, Lane, ProcessAct, Server};
 use partisan_proto::processes::behaviour::supervisor::Place;
 use partisan_proto::types::{Failure, RequestId, write_whole};
 use partisan_proto::{ExitReason, NodeId, ProcessId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::held_spawn::HeldSpawn;
 use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError, RequestHandle};
 use crate::api::process::spawn::run_to_exit;
 use crate::api::process::{IntoExitReason, Process, ProcessInfo, SpawnOptions};
 use crate::api::sending::Recipient;
 use crate::driver::calls::PendingCall;
+use crate::driver::processes::operations::LoopPermit;
 use crate::driver::rpc::functions::{Factory, typed};
 use crate::driver::rpc::runners::REQUEST;
 use crate::types::error::NodeError;
@@ -103,6 +107,9 @@ impl Node {
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
+    /// # Cancel safety
+    /// Dropping the future cancels the call. A function that has begun still runs to its end.
+    ///
     /// # Errors
     /// [`RequestError`], which contains the class of the failure.
     pub async fn rpc<T: Serialize + ?Sized, R: DeserializeOwned>(
@@ -112,7 +119,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Result<R, RequestError> {
-        self.budget.spend().await;
+        self.spend_budget().await;
         self.call(function(node, name)?, argument, options).await
     }
 
@@ -158,7 +165,7 @@ impl Node {
         argument: Bytes,
         options: impl Into<CallOptions>,
     ) -> Result<Bytes, RequestError> {
-        self.budget.spend().await;
+        self.spend_budget().await;
         self.call_bytes(function(node, name)?, argument, options).await
     }
 
@@ -176,7 +183,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<R>, RequestError> {
-        self.budget.spend().await;
+        self.spend_budget().await;
         self.send_request(function(node, name)?, argument, options).await
     }
 
@@ -199,7 +206,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Result<(), RequestError> {
-        self.budget.spend().await;
+        self.spend_budget().await;
         let payload = write_whole(argument).map_err(RequestError::Encode)?;
         let server = function(node, name)?;
         let CallOptions { timeout, lane } = options.into();
@@ -228,7 +235,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Vec<(NodeId, Result<R, RequestError>)> {
-        self.budget.spend().await;
+        self.spend_budget().await;
         let name = match ProcessName::new(name) {
             Ok(name) => name,
             Err(error) => {
@@ -311,6 +318,9 @@ impl Node {
     /// Spawns a process on a node, by the name under which its code is registered there
     /// (`spawn/4`). A link in `options` is ignored; use [`Process::spawn_link_on`] for that.
     ///
+    /// # Cancel safety
+    /// If the future is dropped, the process may still start.
+    ///
     /// # Errors
     /// [`RequestError`]; [`Failure::NoFunction`] when nothing is registered under that name;
     /// [`Failure::Exited`] with the reason when the process could not start.
@@ -321,14 +331,22 @@ impl Node {
         argument: &T,
         options: SpawnOptions,
     ) -> Result<ProcessId, RequestError> {
+        let node = node.into().id();
         let held = false;
         let request = spawn_request(name, argument, options, held)?;
+        self.driver.canceled_spawns.await_name(node, request.name.as_ref()).await;
         self.rpc(node, SPAWN, &request, CallOptions::default()).await
     }
 }
 
 impl Process {
     /// Spawns a process on a node, linked to this process from its start (`spawn_link/4`).
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the process ends without running, and
+    /// this process gets no signal. A retry from this node waits until the name is free. Only if
+    /// the reply to the spawn takes longer than 5 s does the process stay suspended, until this
+    /// process exits.
     ///
     /// # Errors
     /// As [`Node::spawn_on`].
@@ -339,14 +357,16 @@ impl Process {
         argument: &T,
         options: SpawnOptions,
     ) -> Result<ProcessId, RequestError> {
-        let spawned = self.spawn_held(node, name, argument, options).await?;
-        self.link(spawned).await;
-        self.release(spawned).await;
-        Ok(spawned)
+        let (held, permit) = self.spawn_held(node, name, argument, options).await?;
+        let link = ProcessAct::Link(held);
+        Ok(self.release(held, permit, link))
     }
 
     /// Spawns a process on a node, monitored by this process from its start (`spawn_monitor/4`).
     /// Returns its identifier and the monitor's ID.
+    ///
+    /// # Cancel safety
+    /// As [`Process::spawn_link_on`].
     ///
     /// # Errors
     /// As [`Node::spawn_on`].
@@ -357,28 +377,51 @@ impl Process {
         argument: &T,
         options: SpawnOptions,
     ) -> Result<(ProcessId, u64), RequestError> {
-        let spawned = self.spawn_held(node, name, argument, options).await?;
-        let number = self.monitor(spawned).await;
-        self.release(spawned).await;
-        Ok((spawned, number))
+        let (held, permit) = self.spawn_held(node, name, argument, options).await?;
+        let number = self.state().number();
+        // This fails only if this process has exited, which also ends the held one.
+        _ = self.state().expect(number);
+        let target = held.into();
+        let monitor =
+            ProcessAct::Monitor { number, target, lane: Lane::default(), tag: 0, alias: None };
+        Ok((self.release(held, permit, monitor), number))
     }
 
     /// Spawns a process that does not start until it is released, so that it cannot exit before the
-    /// link or the monitor is in place.
+    /// link or the monitor is in place. Also waits for the capacity that [`Process::release`]
+    /// needs.
     async fn spawn_held<T: Serialize + ?Sized>(
         &self,
         node: impl Into<Recipient>,
         name: &str,
         argument: &T,
         options: SpawnOptions,
-    ) -> Result<ProcessId, RequestError> {
+    ) -> Result<(ProcessId, LoopPermit<'_>), RequestError> {
+        let node = node.into().id();
         let held = true;
         let request = spawn_request(name, argument, options, held)?;
-        self.call(function(node, SPAWN)?, &request, CallOptions::default()).await
+        self.node().driver.canceled_spawns.await_name(node, request.name.as_ref()).await;
+
+        let reply =
+            self.send_request(function(node, SPAWN)?, &request, CallOptions::default()).await?;
+        let mut spawn = HeldSpawn::new(self.node(), (node, request.name), reply);
+        let process = spawn.process().await?;
+
+        self.node().wait_for_signal_capacity(node, Lane::default()).await;
+        let permit = self.operations().room(0).await;
+        spawn.keep();
+        Ok((process, permit))
     }
 
-    async fn release(&self, held: ProcessId) {
-        self.act(ProcessAct::Exit { target: held.into(), reason: ExitReason::Normal }).await;
+    /// Performs `watch`, and starts the held process. This does not wait, so both happen or
+    /// neither.
+    fn release(&self, held: ProcessId, permit: LoopPermit<'_>, watch: ProcessAct) -> ProcessId {
+        let sender = self.node().order.sender();
+        let start = ProcessAct::Exit { target: held.into(), reason: ExitReason::Normal };
+        // These fail when the node has stopped; `receive` reports that to the process.
+        _ = permit.act(sender, self.id().serial, watch);
+        _ = self.operations().reserve_now(0).act(sender, self.id().serial, start);
+        held
     }
 }
 

@@ -154,13 +154,15 @@ impl Node {
     /// and while the lane reconnects. [`SendOptions::deadline`] limits the wait. When this returns,
     /// the message is queued; the sender does not learn whether it arrives.
     ///
-    /// Cancel safe: if the future is dropped, nothing is sent and no queue slot stays reserved. The
-    /// exceptions are relayed messages and those on monotonic channels, which may have been sent.
-    ///
     /// The message is serialized with postcard. The receiver reads it with
     /// [`Message::decode`](crate::Message::decode).
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, nothing is sent, and no queue slot
+    /// stays reserved. The exceptions are relayed messages and those on monotonic channels, which
+    /// may have been sent.
     ///
     /// # Errors
     /// [`SendError`]. `QueueFull` and `LaneDown` occur only when a deadline expires, because this
@@ -402,7 +404,7 @@ impl Node {
     /// Yields to other tasks periodically. For a message to a process, also waits until the event
     /// loop has performed the operations that the message must not overtake.
     async fn before_sending(&self, options: &SendOptions) {
-        self.budget.spend().await;
+        self.spend_budget().await;
         if self.could_overtake(&options.envelope.header.destination) {
             // Boxed because this is rare: see `send_when_possible`.
             Box::pin(self.in_order()).await;

@@ -14,6 +14,10 @@ impl Node {
     /// [order](partisan_proto::driver::host::Stop). Then it flushes its send queues, notifies
     /// its peers, and waits for all its tasks, each within the configured deadlines. A second call
     /// waits for the first one to finish.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a shutdown that has begun continues. Call this again to wait for
+    /// it.
     pub async fn shutdown(&self) {
         // An error means that the node is already stopping, so just wait for it to finish.
         let _ = self.command(Command::Stop).await;
@@ -45,7 +49,7 @@ impl Node {
 
     /// Waits until the node has stopped for any reason.
     pub async fn stopped(&self) {
-        self.budget.spend().await;
+        self.spend_budget().await;
         let mut stopped = self.driver.stopped.subscribe();
         // This cannot fail: `self` holds the sender.
         let _ = stopped.wait_for(|stopped| *stopped).await;

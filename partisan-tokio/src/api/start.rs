@@ -24,6 +24,9 @@ impl Node {
     /// first, and start your servers right after the node, or let it
     /// [hold those calls](Node::finish_startup).
     ///
+    /// # Cancel safety
+    /// If the future is dropped, a node that has already begun to run shuts down in the background.
+    ///
     /// # Errors
     /// [`StartError`]. Nothing of the node is left running then.
     pub async fn start(settings: Settings) -> Result<Self, StartError> {

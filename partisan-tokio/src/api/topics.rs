@@ -95,6 +95,10 @@ impl Node {
     /// Returns a handle to a topic. The name is any text of at most 255 bytes. The first use of
     /// topics on a node starts its topic server and its group server.
     ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the servers may still start, and then
+    /// work as usual.
+    ///
     /// # Errors
     /// [`TopicError::Refused`] if the name is too long; [`TopicError::Start`].
     pub async fn topic<T>(&self, name: &str) -> Result<Topic<T>, TopicError> {
@@ -148,8 +152,10 @@ impl<T> Topic<T> {
     /// subscription, so everything that they publish afterwards arrives. A node that takes more
     /// than 0.7 s to acknowledge causes a [`TopicEvent::Gap`] instead.
     ///
-    /// A subscriber whose mailbox is full misses messages, and is told how many. Cancel safe:
-    /// dropping the future leaves no subscription behind.
+    /// A subscriber whose mailbox is full misses messages, and is told how many.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no subscription is left behind.
     ///
     /// # Errors
     /// [`TopicError`].
@@ -202,12 +208,15 @@ impl<T> Topic<T> {
     ///
     /// This waits under backpressure from the connections, and from subscribers that chose
     /// [`WhenFull::Wait`]. A node without such a subscriber is skipped after 0.7 s without
-    /// progress, or up to a second later if only relays can reach it. If you drop the future, some
-    /// nodes may already have the message, and the subscribers that miss it are notified.
+    /// progress, or up to a second later if only relays can reach it.
     ///
     /// A node that has just started to use topics, or has been isolated, first fetches the
     /// subscriptions of the connected nodes. It waits at most 3 s for that, and 0.7 s for a node
     /// that does not reply. All these timeouts grow with the round-trip time.
+    ///
+    /// # Cancel safety
+    /// This method is not cancel safe. If the future is dropped, some nodes may already have the
+    /// message, and the subscribers that miss it are notified.
     ///
     /// # Errors
     /// [`TopicError`]. It is not an error if a subscriber's node is down.
@@ -224,7 +233,7 @@ impl<T> Topic<T> {
             }
         };
 
-        node.budget.spend().await;
+        node.spend_budget().await;
         // Try the lock first. Always awaiting it would yield to other tasks so often that
         // connections would write only small batches.
         let mut draft = match self.turn.draft.try_lock() {
@@ -395,7 +404,10 @@ impl<T> Subscriber<T> {
 
 impl<T: DeserializeOwned> Subscriber<T> {
     /// Receives the next event. Returns `None` once the subscription has ended because the node or
-    /// its topic server stopped. This method is cancel safe.
+    /// its topic server stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no event is lost.
     pub async fn recv(&mut self) -> Option<TopicEvent<T>> {
         self.next().await
     }

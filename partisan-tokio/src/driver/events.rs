@@ -96,7 +96,10 @@ impl EventStream {
         self
     }
 
-    /// The next event, or `None` once the node has stopped. Cancel safe: no event is lost.
+    /// The next event, or `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no event is lost.
     pub async fn recv(&mut self) -> Option<NodeEvent> {
         StreamExt::next(self).await
     }

@@ -215,6 +215,10 @@ impl Actor for Inspected {
         self.server.lock().awaits(number)
     }
 
+    fn next_awaited(&self, from: u64) -> Option<u64> {
+        self.server.lock().next_awaited(from)
+    }
+
     fn only_supervises(&self) -> bool {
         self.server.lock().only_supervises()
     }

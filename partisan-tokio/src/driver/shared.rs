@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use super::processes::canceled_spawns::CanceledSpawns;
 use arc_swap::ArcSwap;
 use partisan_proto::connections::Counters;
 use partisan_proto::driver::built_in::Tags;
@@ -189,6 +190,7 @@ pub(crate) struct Driver {
     pub(crate) readiness: Mutex<Readiness>,
     /// Each [`ReadyGuard`](crate::ReadyGuard) holds a clone.
     pub(crate) ready_guards: Arc<()>,
+    pub(crate) canceled_spawns: CanceledSpawns,
     /// The configured limits that several kinds of keyed servers share.
     pub(crate) keyed_limits: AssertUnwindSafe<SharedLimits>,
     pub(crate) recovered: Option<Recovered>,
@@ -281,6 +283,7 @@ impl Driver {
             traffic: Arc::default(),
             readiness: Mutex::new(readiness),
             ready_guards: Arc::default(),
+            canceled_spawns: CanceledSpawns::default(),
             keyed_limits: AssertUnwindSafe::default(),
             recovered,
             names: Names::of(&core.members()),
@@ -359,8 +362,13 @@ impl Driver {
 
     /// The current time on the protocol's clock.
     pub(crate) fn clock(&self) -> Instant {
-        let nanos = self.steady.origin().elapsed().as_nanos();
-        Instant::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+        Instant::from_nanos(u64::try_from(self.uptime().as_nanos()).unwrap_or(u64::MAX))
+    }
+
+    /// The time since the start of the protocol's clock.
+    #[inline]
+    pub(crate) fn uptime(&self) -> std::time::Duration {
+        self.steady.origin().elapsed()
     }
 
     /// Converts a time to the protocol's clock. Times before the start of that clock become its

@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use partisan_proto::erlang::term::{Dialect, Term};
 use partisan_proto::erlang::{
     Action, Answer, Command, CommandError, Delivery, Event, MailboxLoad, Message, MonitorId, Node,
@@ -16,6 +17,7 @@ use partisan_proto::erlang::{
 };
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CloseReason, ConnectionId, Instant, OpenError, Ticket};
+use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -94,11 +96,32 @@ impl Requests {
         &self,
         input: impl FnOnce(oneshot::Sender<CommandResult>) -> Input,
     ) -> Result<CommandOutput, NodeError> {
+        Ok(self.submit(input).await?.await.map_err(|_| NodeError::Stopped)??)
+    }
+
+    /// Like [`Requests::request`], for a request that creates something. If the future is dropped,
+    /// `undo` returns the command that removes it.
+    pub(super) async fn request_or_undo(
+        &self,
+        input: impl FnOnce(oneshot::Sender<CommandResult>) -> Input,
+        undo: impl FnOnce(Answer) -> Option<Command> + Send + 'static,
+    ) -> Result<CommandOutput, NodeError> {
+        let done = self.submit(input).await?;
+        let mut guard = UndoOnDrop { requests: self, pending: None };
+        let (done, _) = guard.pending.insert((done, Box::new(undo)));
+        let result = done.await;
+        guard.pending = None;
+        Ok(result.map_err(|_| NodeError::Stopped)??)
+    }
+
+    /// Queues a request, and returns the receiver of its result.
+    pub(super) async fn submit(
+        &self,
+        input: impl FnOnce(oneshot::Sender<CommandResult>) -> Input,
+    ) -> Result<oneshot::Receiver<CommandResult>, NodeError> {
         let (reply, done) = oneshot::channel();
-        if !self.send_gate.send(&self.inputs, input(reply)).await {
-            return Err(NodeError::Stopped);
-        }
-        Ok(done.await.map_err(|_| NodeError::Stopped)??)
+        let is_sent = self.send_gate.send(&self.inputs, input(reply)).await;
+        is_sent.then_some(done).ok_or(NodeError::Stopped)
     }
 
     pub(super) async fn command(&self, command: Command) -> Result<Answer, NodeError> {
@@ -126,6 +149,32 @@ impl Requests {
         if let Err(mpsc::error::TrySendError::Full(input)) = self.inputs.try_send(input) {
             let inputs = self.inputs.clone();
             self.runtime.spawn(async move { inputs.send(input).await });
+        }
+    }
+}
+
+type Undo = Box<dyn FnOnce(Answer) -> Option<Command> + Send>;
+
+/// Undoes a request whose caller no longer waits for its result.
+struct UndoOnDrop<'a> {
+    requests: &'a Requests,
+    pending: Option<(oneshot::Receiver<CommandResult>, Undo)>,
+}
+
+impl Drop for UndoOnDrop<'_> {
+    fn drop(&mut self) {
+        let Some((mut done, undo)) = self.pending.take() else { return };
+        let requests = self.requests.clone();
+        let on_result = move |result: CommandResult| {
+            if let Some(command) = result.ok().and_then(|(answer, _)| undo(answer)) {
+                requests.send_detached(Input::Command(command, None));
+            }
+        };
+        // If the result is there, undo it at once, so that a retry comes afterward.
+        match done.try_recv() {
+            Ok(result) => on_result(result),
+            Err(TryRecvError::Empty) => drop(self.requests.runtime.spawn(done.map_ok(on_result))),
+            Err(TryRecvError::Closed) => {}
         }
     }
 }
@@ -244,6 +293,8 @@ impl EventLoop {
                 }
                 self.command(command, reply);
             }
+            // The caller has dropped its future, and its retry may be next in the queue.
+            Input::Register(_, mailbox, _) if mailbox.is_closed() => {}
             Input::Register(name, mailbox, reply) => {
                 // If the name is already registered, it keeps its existing mailbox.
                 self.state.mailboxes.entry(name.clone()).or_insert(mailbox);

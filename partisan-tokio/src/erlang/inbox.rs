@@ -65,6 +65,10 @@ impl Sender {
         }
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        self.queue.is_closed()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.fill.messages.load(SeqCst)
     }

@@ -34,7 +34,10 @@ impl Mailbox {
         &self.name
     }
 
-    /// The next message, or `None` once the node has stopped. Cancel safe: no message is lost.
+    /// The next message, or `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no message is lost.
     pub async fn recv(&mut self) -> Option<Received> {
         self.next().await
     }
@@ -44,8 +47,12 @@ impl Mailbox {
     /// # Errors
     /// [`NodeError`].
     pub async fn end(mut self, reason: Term) -> Result<(), NodeError> {
-        let command = Command::Unregister { name: std::mem::take(&mut self.name), reason };
-        self.requests.command(command).await.map(|_| ())
+        let command = Command::Unregister { name: self.name.clone(), reason };
+        let done = self.requests.submit(|reply| Input::Command(command, Some(reply))).await?;
+        // Until now, dropping this future has left the name to `Drop`.
+        self.name.clear();
+        done.await.map_err(|_| NodeError::Stopped)??;
+        Ok(())
     }
 }
 
@@ -61,11 +68,15 @@ impl Drop for Mailbox {
     fn drop(&mut self) {
         // An empty name means that `end` has already unregistered it.
         if !self.name.is_empty() {
-            let name = std::mem::take(&mut self.name);
-            let command = Command::Unregister { name, reason: reason_of_drop("normal") };
+            let command = unregister_on_drop(std::mem::take(&mut self.name));
             self.requests.send_detached(Input::Command(command, None));
         }
     }
+}
+
+/// The command that frees the name of a dropped mailbox.
+pub(super) fn unregister_on_drop(name: String) -> Command {
+    Command::Unregister { name, reason: reason_of_drop("normal") }
 }
 
 /// A message that arrived.

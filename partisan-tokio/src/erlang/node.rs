@@ -19,7 +19,7 @@ use tokio::sync::{broadcast, oneshot};
 use super::error::NodeError;
 use super::event_loop::{Input, Requests};
 use super::inbox;
-use super::mailbox::Mailbox;
+use super::mailbox::{Mailbox, unregister_on_drop};
 use crate::driver::events::Events;
 use crate::types::watch;
 
@@ -171,12 +171,16 @@ impl Node {
     /// [`RPC_NAME`](super::RPC_NAME), it receives the function calls of other nodes, and with
     /// [`BROADCAST_NAME`](super::BROADCAST_NAME) their broadcasts.
     ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the name is free again.
+    ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::NameTaken`].
     pub async fn register(&self, name: &str) -> Result<Mailbox, NodeError> {
         let (mailbox, messages) = inbox::channel();
         let register = |reply| Input::Register(name.to_owned(), mailbox, reply);
-        self.0.requests.request(register).await?;
+        let unregister = unregister_on_drop(name.to_owned());
+        self.0.requests.request_or_undo(register, |_| Some(unregister)).await?;
         Ok(Mailbox::new(name.to_owned(), messages, self.0.requests.clone()))
     }
 
@@ -296,7 +300,14 @@ impl Node {
     ) -> Result<Monitor, NodeError> {
         let command = Command::Monitor { target: target.clone(), timeout };
         let requests = self.0.requests.clone();
-        match requests.request(|reply| Input::Command(command, Some(reply))).await? {
+        let demonitor = |answer| match answer {
+            Answer::Monitoring(id) => Some(Command::Demonitor(id)),
+            _ => None,
+        };
+        match requests
+            .request_or_undo(|reply| Input::Command(command, Some(reply)), demonitor)
+            .await?
+        {
             (Answer::Monitoring(id), Some(down)) => Ok(Monitor { id, down, requests }),
             _ => Err(CommandError::Left.into()),
         }
@@ -372,7 +383,10 @@ pub enum NodeEvent {
 pub struct EventStream(Events<NodeEvent>);
 
 impl EventStream {
-    /// The next event, or `None` once the node has stopped. Cancel safe: no event is lost.
+    /// The next event, or `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no event is lost.
     pub async fn recv(&mut self) -> Option<NodeEvent> {
         StreamExt::next(self).await
     }

@@ -4,6 +4,7 @@
 mod backpressure;
 mod broadcast;
 mod calls;
+mod cancellation;
 mod cli;
 mod connections;
 mod examples;

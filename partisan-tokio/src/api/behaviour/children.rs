@@ -24,6 +24,9 @@ impl ServerHandle<Supervisor> {
     /// ignored. The child gets `args` at each start: a [`task_child`] as a value, and
     /// [`ChildSpec::with_args`] or [`ChildSpec::remote`] as bytes for [`SelfDescribing::read`].
     ///
+    /// # Cancel safety
+    /// If the future is dropped, the child may still start, and is then supervised.
+    ///
     /// # Errors
     /// [`ServerStartError::Child`], [`ServerStartError::Ignored`]. After
     /// [`ServerStartError::Request`], such as the [handle's timeout](Self::with_timeout), the child

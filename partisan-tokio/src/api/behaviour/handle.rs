@@ -166,7 +166,11 @@ impl<P: Protocol> ServerHandle<P> {
     }
 
     /// Calls the server and waits for the reply, up to the [handle's timeout](Self::with_timeout)
-    /// (`gen_server:call/2`). Dropping the future cancels the call.
+    /// (`gen_server:call/2`).
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels the call. The server skips a request that it has not begun, and
+    /// finishes one that it has.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -319,6 +323,9 @@ impl<P: Protocol> ServerHandle<P> {
     ///
     /// `resume` returns before the buffered casts are handled, and a node shutdown can discard
     /// them. To wait for them, call the server or `stop` it first.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the cast is sent whole or not at all.
     pub async fn cast(&self, cast: &P::Cast) {
         let is_for_group = false;
         let sent = match ServerRef::<P>::write_cast_to(cast, payloads::store) {

@@ -4,19 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::interface::Lane;
+use partisan_proto::processes::Actor;
 use partisan_proto::processes::behaviour::gen_event::{Bus, EventManager};
 use partisan_proto::processes::behaviour::{
     AsyncServer, AsyncServerProcess, Behaviour, Engine, EventManagerProcess, GenServer, GenStatem,
     Protocol, ServerProcess, ServerRef, Started, StatemProcess, Supervisor, SupervisorProcess,
     SystemRequest,
 };
-use partisan_proto::{ChannelId, CommandError, ProcessName};
+use partisan_proto::{ChannelId, CommandError, ProcessId, ProcessName};
 
 use super::{ServerHandle, ServerStartError};
 use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError, RequestHandle, decoded};
+use crate::api::process::actor::actor_task;
 use crate::api::process::{ExpectedSignal, Process, SpawnOptions};
-use crate::driver::processes::{KillOnDrop, ProcessState};
+use crate::driver::processes::ProcessState;
 use crate::types::error::NodeError;
 
 /// Options for starting a server. By default it has no name and no link, its `init` has no timeout,
@@ -77,6 +79,9 @@ impl Node {
     /// Starts an [`AsyncServer`], such as one with an [`interface`](super::interface). Waits until
     /// its `before_start` has run.
     ///
+    /// # Cancel safety
+    /// As [`Node::start_server_with`].
+    ///
     /// # Errors
     /// [`ServerStartError`].
     pub async fn start_async_server<S: AsyncServer>(
@@ -116,6 +121,10 @@ impl Node {
     /// The server exits when the node stops. If it [traps exits](StartOptions::trap_exit), its
     /// `terminate` runs first.
     ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the server is killed without its
+    /// `terminate`, and its name is free for the next start. Its `init` may have run.
+    ///
     /// # Errors
     /// [`ServerStartError`], also when the name is taken.
     pub async fn start_server_with<E: Engine + 'static>(
@@ -133,6 +142,9 @@ impl Node {
     }
 
     /// Starts a [`GenServer`] and waits until its `init` has run (`gen_server:start/3`).
+    ///
+    /// # Cancel safety
+    /// As [`Node::start_server_with`].
     ///
     /// # Errors
     /// [`ServerStartError`].
@@ -159,6 +171,9 @@ impl Node {
 
     /// Starts a state machine and waits until its `init` has run (`gen_statem:start/3`).
     ///
+    /// # Cancel safety
+    /// As [`Node::start_server_with`].
+    ///
     /// # Errors
     /// [`ServerStartError`].
     pub async fn start_statem<M: GenStatem>(
@@ -170,6 +185,9 @@ impl Node {
 
     /// Starts a manager of event handlers (`gen_event:start/1`). It traps exits, so that its
     /// handlers can terminate when the node stops.
+    ///
+    /// # Cancel safety
+    /// As [`Node::start_server_with`].
     ///
     /// # Errors
     /// [`ServerStartError`].
@@ -184,6 +202,9 @@ impl Node {
     /// Starts a supervisor and waits until all its children run. It has no parent and runs as long
     /// as the node, unlike one of `supervisor:start_link/2`; use [`Process::start_link`] for a
     /// link.
+    ///
+    /// # Cancel safety
+    /// As [`Node::start_server_with`].
     ///
     /// # Errors
     /// [`ServerStartError`].
@@ -207,11 +228,49 @@ impl Node {
     ) -> Result<ServerHandle<E::Protocol>, ServerStartError> {
         self.start_server_with(options, behaviour).await
     }
+
+    /// Starts a built-in server, and waits until its `init` has run. It is not an error if the node
+    /// has one of this name already.
+    ///
+    /// All users of the node share such a server, so it must not depend on the future that starts
+    /// it. It starts with its process, instead of waiting for a request. `before_start` runs first,
+    /// in its task.
+    pub(crate) async fn start_service(
+        &self,
+        name: ProcessName,
+        server: Box<dyn Actor>,
+        before_start: impl FnOnce() + Send + 'static,
+    ) -> Result<(), ServerStartError> {
+        // It traps exits, so that it can notify its peers and stop lease holders when the node
+        // shuts down.
+        let options = SpawnOptions::default().name(name.clone()).trap_exit();
+        let spawned = self.spawn_task(options, |process| {
+            let task = actor_task(process, server, Some(&name));
+            Box::pin(async {
+                before_start();
+                task.await;
+            })
+        });
+        let process = match spawned.await.map_err(|error| to_start_error(self, error)) {
+            Ok(process) => process,
+            Err(ServerStartError::AlreadyStarted(_)) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+
+        let timeout = None;
+        request_start((self, &self.driver.own), process, timeout).await?;
+        Ok(())
+    }
 }
 
 impl Process {
     /// Starts a behavior that is linked to this process, its parent (`gen_server:start_link/3`).
     /// It exits with its parent. If it traps exits, its `terminate` runs first.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the behavior is unlinked and then
+    /// killed, so this process gets no exit signal from that. It does get one if `init` has failed
+    /// before.
     ///
     /// # Errors
     /// [`ServerStartError`]. The link also reports the behavior's exit.
@@ -226,6 +285,10 @@ impl Process {
 
     /// Starts a behavior that this process monitors from the outset (`gen_server:start_monitor/3`).
     /// Returns its handle and the monitor's ID.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the behavior is killed, and the
+    /// monitor sends no `Down` signal.
     ///
     /// # Errors
     /// [`ServerStartError`]. In that case the monitor sends no `Down` signal.
@@ -246,30 +309,35 @@ async fn start<E: Engine + 'static>(
     StartOptions { spawn, timeout, lane }: StartOptions,
     behaviour: Behaviour<E>,
 ) -> Result<ServerHandle<E::Protocol>, ServerStartError> {
-    let spawned = node.spawn_actor_with(spawn, behaviour.awaiting_start()).await;
-    let process = spawned.map_err(|error| to_start_error(node, error))?;
-    // Kills the process if the start fails or this future is dropped.
-    let mut guard = KillOnDrop::new(&node.driver, process);
+    let spawned = node.spawn_owned(spawn, Box::new(behaviour.awaiting_start())).await;
+    let mut guard = spawned.map_err(|error| to_start_error(node, error))?;
+    let process = guard.process();
 
-    let request = SystemRequest::Start.write().map_err(RequestError::Encode)?;
-    let options = CallOptions { timeout, lane: Lane::default() };
-    let pending = RequestHandle::send((node, caller), process.into(), request, options, decoded);
-    let started = match pending.await {
-        Ok(handle) => handle.answer().await,
-        Err(error) => Err(error),
-    };
+    let started = request_start((node, caller), process, timeout).await;
     if started == Ok(Started::Running) {
         guard.release();
         return Ok(node.server(ServerRef::new(process).on(lane)));
     }
 
-    drop(guard);
+    // Only a dropped start spares its caller. A failed one signals through the link.
+    drop(guard.linked_to(None));
     // Wait for the process to exit, because a retry would otherwise find its name still taken.
     node.monitor(process).await?.down().await;
     match started {
         Ok(_declined) => Err(ServerStartError::Ignored),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Asks a behavior to start unless it has, and waits for the result of its `init`.
+async fn request_start(
+    from: (&Node, &Arc<ProcessState>),
+    process: ProcessId,
+    timeout: Option<Duration>,
+) -> Result<Started, RequestError> {
+    let request = SystemRequest::Start.write().map_err(RequestError::Encode)?;
+    let options = CallOptions { timeout, lane: Lane::default() };
+    RequestHandle::send(from, process.into(), request, options, decoded).await?.answer().await
 }
 
 fn to_start_error(node: &Node, error: NodeError) -> ServerStartError {

@@ -48,11 +48,13 @@ impl Node {
     /// postcard; receivers read it with [`ReceivedBroadcast::decode`].
     ///
     /// This waits while the cluster cannot keep up, so a plain loop loses nothing. Only a clearly slow
-    /// link, subscriber or store is skipped. Use [`tokio::time::timeout`] to limit the wait; a canceled
-    /// broadcast may still have been sent. During a burst of broadcasts, it may return before local
-    /// subscribers have received the message.
+    /// link, subscriber or store is skipped. Use [`tokio::time::timeout`] to limit the wait. During a
+    /// burst of broadcasts, it may return before local subscribers have received the message.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the broadcast may still have been sent.
     ///
     /// # Errors
     /// [`SendError`].
@@ -78,7 +80,7 @@ impl Node {
         key: Bytes,
         payload: Bytes,
     ) -> Result<MessageId, SendError> {
-        self.budget.spend().await;
+        self.spend_budget().await;
         let unknown = || SendError::UnknownHandler(handler.into());
         let handler = self.broadcast_handler(handler).ok_or_else(unknown)?;
         match self.driver.add_to_burst(partisan_proto::Broadcast { handler, key, payload }).await {

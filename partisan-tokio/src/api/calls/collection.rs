@@ -113,7 +113,10 @@ impl<L, R> RequestCollection<L, R> {
     }
 
     /// Waits for the next outcome. Returns it with the label of its request, which is removed from
-    /// the collection. `None` if the collection is empty. Cancel safe: no outcome is lost.
+    /// the collection. `None` if the collection is empty.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no outcome is lost.
     pub async fn recv(&mut self) -> Option<(L, Result<R, RequestError>)> {
         coop::consume_budget().await;
         poll_fn(|cx| self.poll_next(cx)).await

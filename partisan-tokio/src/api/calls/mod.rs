@@ -111,11 +111,13 @@ impl Node {
     /// `gen_server:call/3`, use [`Node::server`] and [`ServerHandle::call`](crate::ServerHandle::call).
     ///
     /// The call waits, up to the timeout, for a member that is about to connect, for a lane that is
-    /// being dialed, and for capacity if the lane applies backpressure. Dropping the future cancels
-    /// the call. A server skips a request that has timed out or was canceled before it started,
-    /// unless the request has no timeout.
+    /// being dialed, and for capacity if the lane applies backpressure. A server skips a request
+    /// that has timed out or was canceled before it started, unless the request has no timeout.
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels the call. A request that the server has begun still runs.
     ///
     /// # Errors
     /// [`RequestError`].

@@ -38,7 +38,7 @@ impl<R: DeserializeOwned> RequestHandle<R> {
     ) -> Result<Self, RequestError> {
         let server = server.into();
         let options = options.into();
-        from.0.budget.spend().await;
+        from.0.spend_budget().await;
         let payload = write_whole(request).map_err(RequestError::Encode)?;
         Self::send(from, server, payload, options, decoded).await
     }
@@ -72,7 +72,7 @@ impl<R> RequestHandle<R> {
         CallOptions { timeout, lane }: CallOptions,
         read: fn(Bytes) -> Result<R, RequestError>,
     ) -> Result<Self, RequestError> {
-        node.budget.spend().await;
+        node.spend_budget().await;
         // Wait for queued operations, so that the call does not overtake them.
         if node.is_behind() {
             Box::pin(node.in_order()).await;
@@ -97,6 +97,9 @@ impl<R> RequestHandle<R> {
 
     /// Waits for the reply.
     ///
+    /// # Cancel safety
+    /// Dropping the future cancels the request. To keep it, use [`RequestHandle::wait`].
+    ///
     /// # Errors
     /// [`RequestError`].
     pub async fn answer(mut self) -> Result<R, RequestError> {
@@ -105,6 +108,9 @@ impl<R> RequestHandle<R> {
 
     /// Waits up to `timeout` for the reply. Returns `None` if it has not arrived, and the request
     /// stays in flight (`gen_server:wait_response/2`).
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the request stays in flight.
     pub async fn wait(&mut self, timeout: Duration) -> Option<Result<R, RequestError>> {
         tokio::time::timeout(timeout, self.outcome()).await.ok()
     }
@@ -125,7 +131,7 @@ impl<R> RequestHandle<R> {
     }
 
     /// Waits for the outcome, which is returned only once. This method is cancel safe.
-    pub(super) async fn outcome(&mut self) -> Result<R, RequestError> {
+    pub(crate) async fn outcome(&mut self) -> Result<R, RequestError> {
         let outcome = poll_fn(|cx| self.call.poll(cx)).await;
         if outcome.is_none() {
             tokio::task::coop::consume_budget().await;

@@ -93,7 +93,10 @@ impl<P: Protocol> AnyMember<P> {
         Self { pubsub: self.pubsub.clone(), members: self.members.on(channel) }
     }
 
-    /// Calls one member and waits for the reply. Dropping the future cancels the call.
+    /// Calls one member and waits for the reply.
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels the call. A request that a member has begun still runs.
     ///
     /// # Errors
     /// [`RequestError`], which says whether the request [may have run](RequestError::may_have_run).
@@ -137,7 +140,7 @@ impl Node {
         let has_peer = || self.driver.published.load().routes.peers().next().is_some();
         loop {
             // Spend coop budget, so that a caller's retry loop yields even if no call is made.
-            self.budget.spend().await;
+            self.spend_budget().await;
             call.set_time(self.driver.clock());
             if let Some(server) = self.driver.services.groups.get()
                 && let mut server = server.write()

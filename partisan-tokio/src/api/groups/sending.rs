@@ -35,11 +35,14 @@ impl Group {
     ///
     /// A member with a full mailbox blocks the other members on its node, and eventually applies
     /// backpressure to the sender, until it leaves or the deadline in `options` expires.
-    /// [`Group::offer`] skips such a member instead. If you drop the future, some nodes may already
-    /// have the message, and no more copies are sent.
+    /// [`Group::offer`] skips such a member instead.
     ///
     /// A node has forwarders for up to 16,384 groups with two or more local members. Each member of
     /// a further group is sent its own copy.
+    ///
+    /// # Cancel safety
+    /// This method is not cancel safe. If the future is dropped, some nodes may already have the
+    /// message, and no more copies are sent.
     ///
     /// # Errors
     /// [`GroupError::Request`]; [`GroupError::Send`].

@@ -32,7 +32,7 @@ use crate::driver::Driver;
 use crate::driver::calls::ActorObserver;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::messaging::mailbox::Entry;
-use crate::driver::processes::spawn::{Task, task};
+use crate::driver::processes::spawn::{KillOnDrop, Task, task};
 use crate::io::NodeActivity;
 use crate::types::boxed::Boxed;
 use crate::types::error::NodeError;
@@ -70,6 +70,20 @@ impl Node {
         Boxed::new(async move {
             let name = options.begin.name.clone();
             self.spawn_task(options, |process| actor_task(process, actor, name.as_ref())).await
+        })
+    }
+
+    /// Spawns an actor that belongs to the returned guard. If the future is dropped, the actor is
+    /// killed, and its name is free for the caller's next spawn.
+    pub(crate) fn spawn_owned(
+        &self,
+        options: SpawnOptions,
+        actor: Box<dyn Actor>,
+    ) -> Boxed<'_, Result<KillOnDrop, NodeError>> {
+        Boxed::new(async move {
+            let name = options.begin.name.clone();
+            self.spawn_owned_task(options, |process| actor_task(process, actor, name.as_ref()))
+                .await
         })
     }
 }
@@ -271,13 +285,16 @@ impl ActorTask {
             }
         }
 
-        let polled = match self.runner.intake() {
+        let intake = self.runner.intake();
+        let polled = match intake {
             Intake::All => self.process.poll_entry(task),
             Intake::Urgent => self.process.poll_urgent(self.runner.actor(), task),
             Intake::Nothing => Poll::Pending,
         };
         match polled {
-            Poll::Ready(true) if !self.must_shut_down() => self.handle_next(),
+            Poll::Ready(true) if self.must_shut_down() => {}
+            Poll::Ready(true) if intake == Intake::Urgent => self.handle_urgent(),
+            Poll::Ready(true) => self.handle_next(),
             // An idle actor does not need its effects buffer, so lend it to other actors.
             Poll::Pending if self.effects.capacity() > 0 => {
                 SPARE_EFFECTS.set(mem::take(&mut self.effects))
@@ -292,12 +309,17 @@ impl ActorTask {
         self.process.state().must_end() && !self.runner.is_finishing()
     }
 
+    fn handle_urgent(&mut self) {
+        if let Some(signal) = self.process.take_urgent(self.runner.actor()) {
+            self.borrow_effects_buffer();
+            self.step(|runner, step| runner.handle(step, processes::Input::Signal(signal)));
+        }
+    }
+
     /// Passes the next prefetched entry to the actor, or a run (consecutive entries) at once.
     #[inline]
     fn handle_next(&mut self) {
-        if self.effects.capacity() == 0 {
-            self.effects = SPARE_EFFECTS.take();
-        }
+        self.borrow_effects_buffer();
         if self.runner.takes_run() {
             let Self { process, runner, effects, .. } = self;
             let driver = Arc::clone(&process.node().driver);
@@ -306,6 +328,13 @@ impl ActorTask {
             process.state().mailbox.set_backlog(runner.backlog());
         } else if let Some(input) = next_input(&mut self.process) {
             self.step(|runner, step| runner.handle(step, input));
+        }
+    }
+
+    #[inline]
+    fn borrow_effects_buffer(&mut self) {
+        if self.effects.capacity() == 0 {
+            self.effects = SPARE_EFFECTS.take();
         }
     }
 

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::driver::call::{ServerKind, Serving};
-use partisan_proto::driver::host::Sender;
+use partisan_proto::driver::host::{Sender, SignalIndex};
 use partisan_proto::driver::mailbox::Revoked;
 use partisan_proto::interface::{Alias, Lane, MonitorOptions, NodeFilter, ProcessAct, Server};
 use partisan_proto::processes::Actor;
@@ -18,6 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use super::skipped::SkippedInputs;
 use super::{ExpectedSignal, Input, Request};
 use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError, RequestHandle, as_bytes};
@@ -28,6 +29,7 @@ use crate::driver::processes::operations::{Operation, OperationSender};
 use crate::driver::processes::spawn::ExitNotifier;
 use crate::driver::processes::state::ProcessState;
 use crate::types::error::{NodeError, SendError};
+use crate::types::scheduling::Budget;
 
 /// A process: an identity on its node, and a mailbox.
 ///
@@ -51,15 +53,19 @@ pub struct Process {
     /// Entries that were prefetched from the mailbox in one batch, and have not been received yet.
     prefetched: VecDeque<Entry>,
     /// Inputs that [`Process::receive_match`] skipped. They are older than those in `prefetched`.
-    skipped_inputs: VecDeque<Input>,
+    skipped_inputs: SkippedInputs,
+    /// The signals that were moved out of `prefetched` and the mailbox while an actor was full.
+    signals: SignalIndex,
     revoked: Revoked,
+    /// The budget for receiving. That for sending belongs to `node`.
+    budget: Budget,
     /// Set for an attached process, which has no task of its own and exits when this is dropped.
     exit_notifier: Option<Box<ExitNotifier>>,
     serving: Serving,
 }
 
 impl Process {
-    pub(crate) const fn new(node: Node, state: Arc<ProcessState>) -> Self {
+    pub(crate) fn new(node: Node, state: Arc<ProcessState>) -> Self {
         let prefetched = VecDeque::new();
         let begins_all = false;
         let serving = Serving::new(ServerKind::Process, begins_all);
@@ -67,8 +73,10 @@ impl Process {
             node,
             state,
             prefetched,
-            skipped_inputs: VecDeque::new(),
+            skipped_inputs: SkippedInputs::default(),
+            signals: SignalIndex::NONE,
             revoked: Revoked::NONE,
+            budget: Budget::default(),
             exit_notifier: None,
             serving,
         }
@@ -101,11 +109,15 @@ impl Process {
     }
 
     /// Receives the next input. Returns `None` once another process has terminated this one, or the
-    /// node has stopped. This method is cancel safe.
+    /// node has stopped.
     ///
     /// Requests whose caller has timed out or canceled are skipped: see
     /// [`Process::carry_out_late_requests`].
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no input is lost.
     pub async fn receive(&mut self) -> Option<Input> {
+        poll_fn(|cx| self.poll_budget(cx)).await;
         loop {
             if let Some(input) = self.next_wanted() {
                 return Some(input);
@@ -132,7 +144,7 @@ impl Process {
     #[inline]
     fn next_wanted(&mut self) -> Option<Input> {
         loop {
-            let input = self.skipped_inputs.pop_front().or_else(|| self.next_input())?;
+            let input = self.skipped_inputs.remove(0).or_else(|| self.next_input())?;
             if self.should_deliver(&input) {
                 return Some(input);
             }
@@ -162,8 +174,32 @@ impl Process {
     }
 
     /// The next entry from the prefetched batch.
+    #[inline]
     pub(crate) fn next_prefetched(&mut self) -> Option<Entry> {
-        self.state.mailbox.pop(&mut self.prefetched)
+        if let Some(signal) = self.signals.take_due() {
+            return Some(Entry::Signal(Box::new(signal)));
+        }
+        let len = self.prefetched.len();
+        let entry = self.state.mailbox.pop(&mut self.prefetched);
+        // A run stays in the batch until its last publication is taken.
+        if self.prefetched.len() < len {
+            self.signals.on_entry_taken();
+        }
+        entry
+    }
+
+    #[inline]
+    fn has_prefetched(&self) -> bool {
+        !self.prefetched.is_empty() || self.signals.due().is_some()
+    }
+
+    /// Makes a slow loop yield while it has inputs at hand. A refill spends the budget by itself.
+    #[inline]
+    fn poll_budget(&self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.prefetched.is_empty() && self.skipped_inputs.is_empty() {
+            return Poll::Ready(());
+        }
+        self.budget.poll_receive(cx, || self.node.driver.uptime())
     }
 
     /// Reads the next publication in place, if the next entry is a run (consecutive publications).
@@ -176,22 +212,29 @@ impl Process {
     /// arrive.
     #[inline]
     pub(crate) fn poll_entry(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        if self.prefetched.is_empty() { self.poll_refill(cx) } else { Poll::Ready(true) }
+        ready!(self.poll_budget(cx));
+        if self.has_prefetched() { Poll::Ready(true) } else { self.poll_refill(cx) }
     }
 
     /// Like [`Process::poll_entry`], without registering a waker.
     pub(crate) fn prefetch(&mut self) -> bool {
-        if self.prefetched.is_empty() {
+        if !self.has_prefetched() {
             let waker = None;
             self.state.mailbox.take(&mut self.prefetched, Load::default(), waker);
         }
-        !self.prefetched.is_empty()
+        self.has_prefetched()
     }
 
-    /// Like [`Process::poll_entry`], but only for the urgent inputs that a busy actor still
-    /// accepts.
+    /// Waits until [`Process::take_urgent`] has a signal. Returns `false` if no more can arrive.
     pub(crate) fn poll_urgent(&mut self, actor: &dyn Actor, cx: &mut Context<'_>) -> Poll<bool> {
-        self.state.mailbox.poll_urgent(actor, &mut self.prefetched, cx)
+        ready!(self.poll_budget(cx));
+        let Self { state, prefetched, signals, revoked, .. } = self;
+        state.mailbox.poll_urgent(actor, prefetched, signals, revoked, cx)
+    }
+
+    /// The next signal that a busy actor still accepts.
+    pub(crate) fn take_urgent(&mut self, actor: &dyn Actor) -> Option<Signal> {
+        self.signals.take_urgent(actor)
     }
 
     /// Returns `None` for a request if this process has exited, because the call has already
@@ -221,12 +264,19 @@ impl Process {
     /// Receives the next input that `wanted` accepts (selective receive). Skipped inputs are kept
     /// for later, and still count toward the mailbox's capacity. A full mailbox accepts no more
     /// messages, but still accepts every signal.
+    ///
+    /// Each call tests all inputs that were skipped earlier, so it takes longer the more there are.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no input is lost.
     pub async fn receive_match(&mut self, mut wanted: impl FnMut(&Input) -> bool) -> Option<Input> {
+        poll_fn(|cx| self.poll_budget(cx)).await;
+
         // Search the inputs that were skipped earlier first, because they are older.
         let mut index = 0;
         while let Some(offset) = self
             .skipped_inputs
-            .range(index..)
+            .iter_from(index)
             .position(|input| !self.is_revoked_input(input) && wanted(input))
         {
             index += offset;
@@ -240,7 +290,7 @@ impl Process {
         loop {
             while let Some(input) = self.next_input() {
                 if !wanted(&input) {
-                    self.skipped_inputs.push_back(input);
+                    self.skipped_inputs.push(input);
                 } else if self.should_deliver(&input) {
                     return Some(input);
                 }
@@ -254,11 +304,7 @@ impl Process {
     /// Waits for more entries and prefetches them. Returns `false` if no more can arrive.
     #[inline]
     fn poll_refill(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        let mut held = Load::default();
-        for payload in self.skipped_inputs.iter().filter_map(Input::payload) {
-            held.add(payload.len());
-        }
-        self.state.mailbox.poll_refill(&mut self.prefetched, held, cx)
+        self.state.mailbox.poll_refill(&mut self.prefetched, self.skipped_inputs.load(), cx)
     }
 
     /// Discards the signal with this ID, even if it has arrived. Returns whether it was still due.
@@ -267,6 +313,7 @@ impl Process {
             return true;
         }
 
+        self.signals.revoke(flushed);
         let mailbox = &self.state.mailbox;
         let len = self.skipped_inputs.len() + self.prefetched.len() + mailbox.entry_count();
         if let Some(is_revoked) = self.revoked.add(flushed, len) {
@@ -274,8 +321,7 @@ impl Process {
                 |entry: &Entry| !matches!(entry, Entry::Signal(signal) if is_revoked(signal));
             mailbox.retain(is_kept);
             self.prefetched.retain(is_kept);
-            self.skipped_inputs
-                .retain(|input| !matches!(input, Input::Signal(signal) if is_revoked(signal)));
+            self.skipped_inputs.remove_signals(is_revoked);
         }
         false
     }
@@ -317,6 +363,10 @@ impl Process {
     /// or such a wait fails or is canceled, this process's monitors at that node fire, and so does its
     /// link to the destination. Links cover only the default channel. A graceful shutdown waits up to a
     /// second for the queued messages.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the message is not sent, except as described above and for
+    /// [`Node::send`].
     ///
     /// # Errors
     /// As [`Node::send`]. Sending to a process that has ended is not an error.
@@ -567,8 +617,10 @@ impl Process {
     }
 
     /// Calls a process that is not a server, as [`Node::call`] does; for a server, use
-    /// [`Process::call_server`]. A process that calls itself gets an error. Dropping the future cancels the
-    /// call.
+    /// [`Process::call_server`]. A process that calls itself gets an error.
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels the call, as for [`Node::call`].
     ///
     /// # Errors
     /// [`RequestError`].

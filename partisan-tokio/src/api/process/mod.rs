@@ -62,7 +62,9 @@
 //! Actors ([`partisan_proto::processes::Actor`]) run unchanged: see [`Node::spawn_actor`].
 //!
 //! **Cancellation.** If you drop the future of a spawn, the process may still run. In contrast,
-//! nothing is left behind if you drop the future of `monitor`, `link`, `alias` or `attach`.
+//! nothing is left behind if you drop the future of `monitor`, `link`, `alias`, `attach`, the start
+//! of a server, `spawn_link_on` or `spawn_monitor_on`. The manual has [the
+//! rule](crate::manual::processes#cancel-safety).
 //!
 //! # Graceful shutdown
 //!
@@ -97,6 +99,7 @@ mod effects;
 pub(crate) mod handle;
 pub(crate) mod info;
 pub(crate) mod input;
+mod skipped;
 pub(crate) mod spawn;
 
 pub use partisan_proto::interface::{MonitorOptions, NodeFilter, Signal};
@@ -127,7 +130,7 @@ pub use partisan_proto::{
 
 use self::spawn::run_to_exit;
 use crate::driver::processes::spawn::{ExitNotifier, Task};
-use crate::driver::processes::{Gone, Operation, ProcessState, Spawn, Start};
+use crate::driver::processes::{Gone, KillOnDrop, Operation, ProcessState, Spawn, Start};
 
 use std::sync::Arc;
 
@@ -145,8 +148,9 @@ use crate::types::error::NodeError;
 impl Node {
     /// Spawns a process (`spawn/1`): a task that runs `run`. The process exits when `run` returns.
     ///
-    /// If this future is dropped before the node has seen the request, nothing is spawned.
-    /// Otherwise the process runs, and you can find it only by name or with [`Node::processes`].
+    /// # Cancel safety
+    /// If the future is dropped before the node has seen the request, nothing is spawned. Otherwise
+    /// the process runs, and you can find it only by name or with [`Node::processes`].
     ///
     /// # Errors
     /// [`CommandError::TooManyProcesses`](crate::CommandError::TooManyProcesses), `TooManyLinks`, `Stopping`;
@@ -180,30 +184,59 @@ impl Node {
         options: SpawnOptions,
         task_of: impl FnOnce(Process) -> Task,
     ) -> Result<ProcessId, NodeError> {
-        let state = self.new_process(self.driver.serial(), &options);
+        let serial = self.driver.serial();
+        self.spawn_numbered(serial, options, task_of).await?;
+        Ok(self.process_id(serial))
+    }
+
+    /// Like [`Node::spawn_owned`], for any task.
+    pub(crate) async fn spawn_owned_task(
+        &self,
+        options: SpawnOptions,
+        task_of: impl FnOnce(Process) -> Task,
+    ) -> Result<KillOnDrop, NodeError> {
+        let serial = self.driver.serial();
+        // The guard exists before the process does, because the event loop may spawn it while this
+        // future waits to be polled. The kill follows the spawn in the same queue.
+        let guard =
+            KillOnDrop::new(&self.driver, self.process_id(serial)).linked_to(options.begin.link);
+        self.spawn_numbered(serial, options, task_of).await?;
+        Ok(guard)
+    }
+
+    async fn spawn_numbered(
+        &self,
+        serial: Serial,
+        options: SpawnOptions,
+        task_of: impl FnOnce(Process) -> Task,
+    ) -> Result<(), NodeError> {
+        let state = self.new_process(serial, &options);
         let task = task_of(Process::new(self.clone(), Arc::clone(&state)));
 
         let (reply, spawned) = oneshot::channel();
-        let id = state.id;
         self.submit_spawn(Spawn::new(state, options.begin, Start::Task(task, reply))).await?;
-        spawned.await.map_err(|_| NodeError::Stopped)??;
-        Ok(id)
+        spawned.await.map_err(|_| NodeError::Stopped)?
     }
 
     /// Turns the calling code into a process, which exits when the returned [`Process`] is dropped.
-    /// This is useful in `main`, in tests and in tasks that are already running. Dropping this
-    /// future leaves no process behind.
+    /// This is useful in `main`, in tests and in tasks that are already running.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no process is left behind, and its
+    /// name is free.
     ///
     /// # Errors
     /// As [`Node::spawn_with`].
     pub async fn attach(&self, options: SpawnOptions) -> Result<Process, NodeError> {
         let state = self.new_process(self.driver.serial(), &options);
+        // If this future is dropped, the exit follows the spawn in the same queue, and precedes a
+        // retry.
         let notifier =
             ExitNotifier::new(self.driver.operations.clone(), state.id.serial, ExitReason::Normal);
         let (reply, attached) = oneshot::channel();
-        let start = Start::Attach(notifier, reply);
+        let start = Start::Attach(reply);
         self.submit_spawn(Spawn::new(Arc::clone(&state), options.begin, start)).await?;
-        let notifier = attached.await.map_err(|_| NodeError::Stopped)??;
+        attached.await.map_err(|_| NodeError::Stopped)??;
         Ok(Process::new(self.clone(), state).ending_with(notifier))
     }
 
@@ -326,7 +359,7 @@ impl Node {
         reply_to: ReplyTo,
         result: Result<Bytes, Failure>,
     ) -> Result<(), RequestError> {
-        self.budget.spend().await;
+        self.spend_budget().await;
         Ok(self.driver.reply(self.order.sender(), reply_to, result).await?)
     }
 }

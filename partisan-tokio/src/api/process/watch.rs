@@ -34,10 +34,16 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Waits for the process to exit. Later calls return the same result immediately. Cancel safe.
+    /// Waits for the process to exit. Later calls return the same result immediately.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, the exit is not missed.
     pub async fn down(&mut self) -> Down {
-        self.node.budget.spend().await;
-        if self.down.is_none() {
+        if self.down.is_some() {
+            // Otherwise the receiver spends the budget. A second unit could let a later branch of a
+            // biased `select!` beat a `Down` that has arrived.
+            self.node.spend_budget().await;
+        } else {
             let reason = match (&mut self.receiver).await {
                 Ok(Signal::Down { reason, .. }) => reason,
                 // No `Down` can arrive any more, as when the node has stopped.
@@ -83,7 +89,10 @@ pub enum NodeChange {
 pub struct NodeMonitor(Process);
 
 impl NodeMonitor {
-    /// The next change; `None` once the node has stopped. Cancel safe: no change is lost.
+    /// The next change; `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no change is lost.
     pub async fn recv(&mut self) -> Option<NodeChange> {
         loop {
             match self.0.receive().await? {
@@ -107,6 +116,9 @@ impl NodeMonitor {
 /// # Monitors
 impl Node {
     /// Monitors a process on this node or another one (`monitor/2`).
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no monitor is left behind.
     ///
     /// # Errors
     /// [`NodeError::Stopped`].

@@ -30,6 +30,7 @@ use crate::api::Node;
 use crate::api::process::{Input, Process, SpawnOptions};
 use crate::driver::processes::KillOnDrop;
 use crate::types::error::NodeError;
+use crate::types::sync::Mutex;
 
 /// Accepts the streams that are opened to a name: see [`Node::open_stream`]. Dropping it frees the
 /// name.
@@ -37,7 +38,8 @@ pub struct StreamListener {
     process: Process,
     window: StreamWindow,
     /// The stream that is being accepted. It is kept when [`StreamListener::accept`] is canceled.
-    opening: Option<BoxFuture<'static, Option<StreamReader>>>,
+    /// The lock only makes the type `Sync`.
+    opening: Option<Mutex<BoxFuture<'static, Option<StreamReader>>>>,
 }
 
 impl fmt::Debug for StreamListener {
@@ -83,11 +85,14 @@ impl StreamListener {
         self.window = window;
     }
 
-    /// The next stream. `None` once the node has stopped. Cancel safe: no stream is lost.
+    /// The next stream. `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no stream is lost.
     pub async fn accept(&mut self) -> Option<StreamReader> {
         loop {
-            if let Some(opening) = &mut self.opening {
-                let stream = opening.await;
+            if let Some(opening) = &self.opening {
+                let stream = poll_fn(|cx| opening.lock().as_mut().poll(cx)).await;
                 self.opening = None;
                 if stream.is_some() {
                     return stream;
@@ -97,10 +102,10 @@ impl StreamListener {
             let Input::Request(request) = self.process.receive().await? else { continue };
             let node = self.process.node().clone();
             let opening = request.reply_to;
-            self.opening = match opening_header(&request.payload) {
-                Some(header) => Some(Box::pin(receive(node, opening, header, self.window))),
-                None => Some(Box::pin(refuse(node, opening, Failure::NotUnderstood))),
-            };
+            self.opening = Some(Mutex::new(match opening_header(&request.payload) {
+                Some(header) => Box::pin(receive(node, opening, header, self.window)),
+                None => Box::pin(refuse(node, opening, Failure::NotUnderstood)),
+            }));
         }
     }
 }
@@ -135,10 +140,9 @@ async fn receive(
     let max_pieces = window.pieces();
     // No byte limit is needed, because each piece has a maximum size.
     let options = SpawnOptions::default().mailbox(max_pieces, usize::MAX);
-    let Ok(process) = node.spawn_actor_with(options, receiver).await else {
+    let Ok(process) = node.spawn_owned(options, Box::new(receiver)).await else {
         return refuse(node, opening, Failure::Overloaded).await;
     };
-    let process = KillOnDrop::new(&node.driver, process);
 
     Some(StreamReader {
         deliveries,
@@ -216,10 +220,13 @@ impl StreamReader {
         self.sender
     }
 
-    /// Receives the next chunk of bytes, or `None` at the end of the stream. Cancel safe.
+    /// Receives the next chunk of bytes, or `None` at the end of the stream.
     ///
     /// Chunks arrive [as they were written](Node::open_stream): one ends at each flush of the
     /// writer, and otherwise after 64 KiB.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no bytes are lost.
     ///
     /// # Errors
     /// [`StreamError::Dropped`], [`StreamError::ConnectionLost`].

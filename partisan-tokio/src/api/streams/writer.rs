@@ -25,6 +25,7 @@ use tokio_util::sync::PollSender;
 use super::StreamError;
 use crate::api::Node;
 use crate::api::calls::CallOptions;
+use crate::api::process::SpawnOptions;
 use crate::driver::processes::KillOnDrop;
 use crate::types::error::NodeError;
 
@@ -95,9 +96,6 @@ impl Node {
     /// # }
     /// ```
     ///
-    /// Dropping this future cancels the request. If a reader has already accepted the stream, it
-    /// gets [`StreamError::Dropped`].
-    ///
     /// # Chunks
     ///
     /// A chunk ends at each `flush`, and otherwise after 64 KiB. The reader gets the same chunks, so
@@ -139,6 +137,10 @@ impl Node {
     /// }
     /// ```
     ///
+    /// # Cancel safety
+    /// Dropping the future cancels the request. If a reader has already accepted the stream, it
+    /// gets [`StreamError::Dropped`].
+    ///
     /// # Errors
     /// [`StreamError`].
     pub async fn open_stream<H: Serialize + ?Sized>(
@@ -162,10 +164,9 @@ impl Node {
             outcome_sender: Some(outcome_sender),
         };
 
-        let id = self.spawn_actor(sender).await?;
-        let process = KillOnDrop::new(&self.driver, id);
+        let process = self.spawn_owned(SpawnOptions::default(), Box::new(sender)).await?;
         let window = is_open.await.map_err(|_| failure(&mut outcome_receiver))?;
-        self.driver.calls.add_stream_sender(id.serial);
+        self.driver.calls.add_stream_sender(process.process().serial);
 
         Ok(StreamWriter {
             chunks: PollSender::new(chunks),
@@ -190,6 +191,7 @@ fn failure(outcome_receiver: &mut oneshot::Receiver<Outcome>) -> StreamError {
 impl StreamWriter {
     /// Flushes the stream, and waits until the receiver has read all of it and confirmed it.
     ///
+    /// # Cancel safety
     /// Dropping this future, or the writer, aborts the stream. The reader then gets
     /// [`StreamError::Dropped`], unless the end of the stream was already sent.
     ///

@@ -26,6 +26,7 @@ use crate::config::driver::DriverConfig;
 use crate::driver::connections::PeerLane;
 use crate::driver::messaging::mailbox::NodeFlow;
 use crate::types::id_hasher::BuildFixedHasher;
+use crate::types::scheduling::ReceiverBudget;
 use crate::types::sync::Mutex;
 
 /// A subscriber spends one unit of tokio's cooperative budget per this many broadcasts. At one unit
@@ -112,11 +113,14 @@ pub struct Broadcasts {
     registry: Arc<Subscriptions>,
     /// How many broadcasts were received since the task last spent cooperative budget.
     received: u8,
+    budget: ReceiverBudget,
 }
 
 impl Broadcasts {
-    /// The next message or gap. `None` once the node has stopped and everything is received. Cancel
-    /// safe: nothing is lost.
+    /// The next message or gap. `None` once the node has stopped and everything is received.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, nothing is lost.
     pub async fn recv(&mut self) -> Option<Broadcast> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
@@ -153,6 +157,8 @@ impl Stream for Broadcasts {
         if self.received == BROADCASTS_PER_BUDGET_UNIT {
             ready!(poll_proceed(cx)).made_progress();
             self.received = 0;
+        } else {
+            ready!(self.budget.poll_spend(cx));
         }
         match self.queue.take(Some(cx.waker())) {
             Taken::Some(broadcast) => {
@@ -343,7 +349,12 @@ impl Subscriptions {
 
         let mut queues = self.queues.lock();
         queues.as_mut()?.entry(handler).or_default().push(Arc::clone(&queue));
-        Some(Broadcasts { queue, registry: Arc::clone(self), received: 0 })
+        Some(Broadcasts {
+            queue,
+            registry: Arc::clone(self),
+            received: 0,
+            budget: ReceiverBudget::new(),
+        })
     }
 
     fn unsubscribe(&self, queue: &Arc<Queue>) {

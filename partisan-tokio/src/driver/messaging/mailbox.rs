@@ -37,6 +37,7 @@ use tokio::task::coop;
 
 use crate::driver::connections::PeerLane;
 use crate::driver::messaging::mailboxes::{Arrived, Mailboxes};
+use crate::types::scheduling::ReceiverBudget;
 use crate::types::sync::Mutex;
 
 /// A message from a node of the cluster, possibly from this node itself.
@@ -75,6 +76,7 @@ pub struct Mailbox {
     registry: Weak<Mailboxes>,
     /// The current batch: entries taken from the shared queue but not yet received.
     prefetched: VecDeque<Entry>,
+    budget: ReceiverBudget,
 }
 
 impl Mailbox {
@@ -83,20 +85,28 @@ impl Mailbox {
         name: Option<Box<str>>,
         registry: Weak<Mailboxes>,
     ) -> Self {
-        Self { queue, name, registry, prefetched: VecDeque::new() }
+        Self { queue, name, registry, prefetched: VecDeque::new(), budget: ReceiverBudget::new() }
     }
 
-    /// The next message. `None` once the node has stopped and all messages are received. Cancel
-    /// safe: no message is lost.
+    /// The next message. `None` once the node has stopped and all messages are received.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If the future is dropped, no message is lost.
     pub async fn recv(&mut self) -> Option<Message> {
+        poll_fn(|cx| self.poll_recv(cx)).await
+    }
+
+    #[inline]
+    fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Option<Message>> {
+        if !self.prefetched.is_empty() {
+            ready!(self.budget.poll_spend(cx));
+        }
         loop {
             if let Some(message) = self.next_prefetched() {
-                return Some(message);
+                return Poll::Ready(Some(message));
             }
-            let queue = &self.queue;
-            let prefetched = &mut self.prefetched;
-            if !poll_fn(|cx| queue.poll_refill(prefetched, Load::default(), cx)).await {
-                return None;
+            if !ready!(self.queue.poll_refill(&mut self.prefetched, Load::default(), cx)) {
+                return Poll::Ready(None);
             }
         }
     }
@@ -163,11 +173,8 @@ struct State {
     admission: Admission,
     /// The receiver's waker, while it waits for an entry.
     receiver: Option<Waker>,
-    /// Only a signal can unblock the receiver. Other entries do not wake it, as it would rescan
-    /// all.
+    /// Only a signal can unblock the receiver, so other entries do not wake it.
     waits_for_signal: bool,
-    /// False if the last scan found no signal, and none has arrived since.
-    may_have_signal: bool,
     /// Whether a sender is waiting for capacity.
     has_blocked_sender: bool,
     /// A fair mutex that queues the senders waiting for capacity. Allocated on first use.
@@ -237,7 +244,6 @@ impl MailboxQueue {
             admission,
             receiver: None,
             waits_for_signal: false,
-            may_have_signal: false,
             has_blocked_sender: false,
             waiters: None,
             offerers: Vec::new(),
@@ -331,7 +337,6 @@ impl MailboxQueue {
         if !state.admission.is_closed() {
             state.append(Entry::Signal(Box::new(signal)));
             state.waits_for_signal = false;
-            state.may_have_signal = true;
         }
         self.wake(state);
     }

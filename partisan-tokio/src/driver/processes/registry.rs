@@ -209,11 +209,8 @@ impl EventLoop {
                 self.run_process(process, task);
                 drop(reply.send(added));
             }
-            // If the caller has stopped waiting, the notifier is dropped, which ends the process.
-            Start::Attach(notifier, reply) => {
-                let added = self.add_process(&state, begin, supervisor);
-                drop(reply.send(added.map(|()| notifier)));
-            }
+            Start::Attach(reply) if reply.is_closed() => {}
+            Start::Attach(reply) => drop(reply.send(self.add_process(&state, begin, supervisor))),
             Start::For(task, spawn) => {
                 match self.add_process(&state, begin, supervisor) {
                     Ok(()) => self.feedback.extend(spawn.on_spawned(state.id)),

@@ -41,8 +41,8 @@ impl Spawn {
 pub(crate) enum Start {
     /// Run this task.
     Task(Task, oneshot::Sender<Result<(), NodeError>>),
-    /// Return the notifier to the caller, which is the process.
-    Attach(ExitNotifier, oneshot::Sender<Result<ExitNotifier, NodeError>>),
+    /// Reply to the caller, which is the process.
+    Attach(oneshot::Sender<Result<(), NodeError>>),
     /// Run this task for a remote spawn, once the requesting node allows it.
     For(Task, RemoteSpawn),
 }
@@ -90,26 +90,43 @@ impl Drop for ExitNotifier {
 #[derive(Debug)]
 pub(crate) struct KillOnDrop {
     operations: OperationSender,
-    process: Option<ProcessId>,
+    process: ProcessId,
+    /// A local process that is unlinked first, so that the kill does not reach it.
+    linked: Option<Serial>,
+    is_armed: bool,
 }
 
 impl KillOnDrop {
     pub(crate) fn new(driver: &Driver, process: ProcessId) -> Self {
-        Self { operations: driver.operations.clone(), process: Some(process) }
+        Self { operations: driver.operations.clone(), process, linked: None, is_armed: true }
+    }
+
+    /// Spares the local process to which the killed one is linked.
+    pub(crate) const fn linked_to(mut self, linked: Option<Serial>) -> Self {
+        self.linked = linked;
+        self
+    }
+
+    pub(crate) const fn process(&self) -> ProcessId {
+        self.process
     }
 
     /// Disarms the guard, so that the process keeps running.
     pub(crate) const fn release(&mut self) {
-        self.process = None;
+        self.is_armed = false;
     }
 }
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        if let Some(process) = self.process {
-            let act = ProcessAct::Exit { target: process.into(), reason: ExitReason::Kill };
-            self.operations.end(Serial::NODE, act);
+        if !self.is_armed {
+            return;
         }
+        if let Some(linked) = self.linked {
+            self.operations.end(linked, ProcessAct::Unlink(self.process));
+        }
+        let act = ProcessAct::Exit { target: self.process.into(), reason: ExitReason::Kill };
+        self.operations.end(Serial::NODE, act);
     }
 }
 

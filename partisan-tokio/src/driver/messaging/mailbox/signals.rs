@@ -3,54 +3,44 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use partisan_proto::driver::host::{Queued, urgent_signal};
+use partisan_proto::driver::host::{Queued, SignalIndex};
+use partisan_proto::driver::mailbox::Revoked;
 use partisan_proto::processes::Actor;
 
 use super::{Entry, MailboxQueue};
 
 impl MailboxQueue {
-    /// Waits for a signal that may overtake the work in `prefetched` and in the mailbox, and moves
-    /// it to the front of `prefetched`. Returns `false` if there is none and the mailbox is closed.
+    /// Moves the signals of `prefetched` and of the mailbox into `signals`, and waits until one of
+    /// them may overtake the work. Returns `false` if there is none and the mailbox is closed.
     pub(crate) fn poll_urgent(
         &self,
         actor: &dyn Actor,
         prefetched: &mut VecDeque<Entry>,
+        signals: &mut SignalIndex,
+        revoked: &Revoked,
         cx: &mut Context<'_>,
     ) -> Poll<bool> {
         let mut state = self.state.lock();
+        signals.scan([prefetched, &mut state.entries], revoked);
 
-        // Skip the scan if there is no signal, because each completed effect wakes the actor, and
-        // its mailbox may be long.
-        let scan_limit = if state.may_have_signal { usize::MAX } else { 0 };
-        let mut has_signal = false;
-        let queued = prefetched.iter().chain(&state.entries).take(scan_limit);
-        let queued = queued.inspect(|entry| has_signal |= matches!(entry, Entry::Signal(_)));
-        let queued = queued.map(|entry| match entry {
-            Entry::Message(message) => Queued::Work(message.from),
-            Entry::Request(reply_to, _) => Queued::Work(reply_to.node),
-            Entry::Run((from, _), _) => Queued::Work(*from),
-            Entry::Signal(signal) => Queued::Signal(signal),
-        });
-
-        // The position counts through `prefetched` first, and then through the shared queue.
-        let signal = urgent_signal(actor, queued).and_then(|position| {
-            match position.checked_sub(prefetched.len()) {
-                Some(position) => state.entries.remove(position),
-                None => prefetched.remove(position),
-            }
-        });
-        state.may_have_signal = has_signal;
-
-        match signal {
-            Some(signal) => prefetched.push_front(signal),
-            None if state.admission.is_closed() => return Poll::Ready(false),
-            None => {
-                state.receiver = Some(cx.waker().clone());
-                state.waits_for_signal = true;
-                return Poll::Pending;
-            }
+        let has_urgent = signals.urgent(actor).is_some();
+        if has_urgent || state.admission.is_closed() {
+            return Poll::Ready(has_urgent);
         }
-        Poll::Ready(true)
+        state.receiver = Some(cx.waker().clone());
+        state.waits_for_signal = true;
+        Poll::Pending
+    }
+}
+
+impl<'a> From<&'a Entry> for Queued<'a> {
+    fn from(entry: &'a Entry) -> Self {
+        match entry {
+            Entry::Message(message) => Self::Work(message.from),
+            Entry::Request(reply_to, _) => Self::Work(reply_to.node),
+            Entry::Run((from, _), _) => Self::Work(*from),
+            Entry::Signal(signal) => Self::Signal(signal),
+        }
     }
 }
 
@@ -87,8 +77,10 @@ mod tests {
         let actor = Arc::<Sleeper>::default();
         let waker = Waker::from(Arc::clone(&actor));
         let mut prefetched = VecDeque::new();
+        let mut signals = SignalIndex::NONE;
+        let cx = &mut Context::from_waker(&waker);
         let mut poll =
-            || mailbox.poll_urgent(&*actor, &mut prefetched, &mut Context::from_waker(&waker));
+            || mailbox.poll_urgent(&*actor, &mut prefetched, &mut signals, &Revoked::NONE, cx);
         assert_eq!(poll(), Poll::Pending);
 
         // `actor.0` counts the wake-ups.
