@@ -5,8 +5,6 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::operations::REPETITIONS;
-
 /// Makes the program run the operation whose name follows.
 pub(crate) const RUN_FLAG: &str = "--run";
 
@@ -29,7 +27,20 @@ pub(crate) fn start_counting() {
     std::hint::black_box(());
 }
 
-pub(crate) fn count(program: &Path, operation: &str) -> Result<Counts, Box<dyn Error>> {
+/// The mean counts of an operation that the program repeats this often.
+pub(crate) fn count(
+    program: &Path,
+    operation: &str,
+    repetitions: usize,
+) -> Result<Counts, Box<dyn Error>> {
+    let totals = parse(&profile(program, operation)?);
+    let totals =
+        totals.ok_or_else(|| format!("{operation} has no totals, or no call of {TASK_POLL}"))?;
+    Ok(totals.map(|total| total as f64 / repetitions as f64))
+}
+
+/// Runs an operation, and returns its profile from [`start_counting`] on.
+pub(crate) fn profile(program: &Path, operation: &str) -> Result<String, Box<dyn Error>> {
     let path = format!("{}/{operation}.callgrind", env!("CARGO_TARGET_TMPDIR"));
     let status = Command::new("valgrind")
         .args(["--tool=callgrind", "--quiet", "--collect-bus=yes", "--compress-strings=no"])
@@ -44,18 +55,21 @@ pub(crate) fn count(program: &Path, operation: &str) -> Result<Counts, Box<dyn E
     }
     fs::remove_file(format!("{path}.1"))
         .map_err(|error| format!("callgrind has not set the warm-up aside in {path}.1: {error}"))?;
-    let totals = parse(&fs::read_to_string(&path)?);
-    let totals =
-        totals.ok_or_else(|| format!("{path} has no totals, or no call of {TASK_POLL}"))?;
-    Ok(totals.map(|total| total as f64 / REPETITIONS as f64))
+    Ok(fs::read_to_string(&path)?)
+}
+
+/// The instructions and the atomic instructions of a profile.
+pub(crate) fn totals(profile: &str) -> Option<(u64, u64)> {
+    let totals = profile.lines().find_map(|line| line.strip_prefix("totals: "))?;
+    let (instructions, atomics) = totals.split_once(' ')?;
+    Some((instructions.parse().ok()?, atomics.parse().ok()?))
 }
 
 fn parse(profile: &str) -> Option<[u64; COLUMNS.len()]> {
-    let totals = profile.lines().find_map(|line| line.strip_prefix("totals: "))?;
-    let (instructions, atomics) = totals.split_once(' ')?;
+    let (instructions, atomics) = totals(profile)?;
     Some([
-        instructions.parse().ok()?,
-        atomics.parse().ok()?,
+        instructions,
+        atomics,
         calls_of(profile, &ALLOCATORS),
         // Zero polls mean that tokio renamed the function, or that the symbols were stripped.
         Some(calls_of(profile, &[TASK_POLL])).filter(|polls| *polls > 0)?,

@@ -33,7 +33,7 @@ use std::{env, fs};
 
 use callgrind::{COLUMNS, Counts};
 use harness::Arguments;
-use operations::OPERATIONS;
+use operations::{OPERATIONS, REPETITIONS};
 
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/counts/recorded.txt");
 /// The factor by which a count may exceed its recorded value.
@@ -77,7 +77,7 @@ fn compare(program: &Path, only: &str, is_recording: bool) -> Result<(), Box<dyn
     let heading = format_row("operation", COLUMNS.map(String::from));
     print!("{heading}");
     for name in names.into_iter().filter(|name| name.contains(only)) {
-        let counts = callgrind::count(program, name)?;
+        let counts = callgrind::count(program, name, REPETITIONS)?;
         print!("{}", format_counts(name, counts));
         match recorded.insert(name, counts) {
             Some(before) => failures.extend(regressions(name, before, counts)),
