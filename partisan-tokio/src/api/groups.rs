@@ -230,7 +230,7 @@ impl Node {
     }
 
     pub(super) async fn is_service_missing(&self, server: &Target) -> bool {
-        self.spend_budget().await;
+        self.budget.spend().await;
         self.driver.mailboxes.of_process(server).is_none()
     }
 

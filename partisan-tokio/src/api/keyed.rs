@@ -276,7 +276,7 @@ impl<P: Protocol> Keyed<P> {
         };
         if node.driver.has_stopped() {
             // Spend coop budget, so that a caller's retry loop still yields.
-            node.spend_budget().await;
+            node.budget.spend().await;
             return Err(KeyedError::of_router(CallError::Failed(Failure::NoProcess)));
         }
 

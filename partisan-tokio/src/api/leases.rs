@@ -283,7 +283,7 @@ impl Lease {
     /// [`LeaseError::Ended`] or [`LeaseError::Unavailable`] if the lease is lost;
     /// [`LeaseError::Request`].
     pub async fn check(&mut self) -> Result<(), LeaseError> {
-        self.leases.node.spend_budget().await;
+        self.leases.node.budget.spend().await;
         let mut has_asked = false;
         while !self.is_valid() {
             // Back off before every query but the first.

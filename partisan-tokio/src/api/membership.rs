@@ -118,7 +118,7 @@ impl Node {
         deadline: Duration,
         condition: impl Fn(&View) -> bool,
     ) -> Result<(), NodeError> {
-        self.spend_budget().await;
+        self.budget.spend().await;
         let until = async {
             let mut version = self.driver.version.subscribe();
             loop {

@@ -1,6 +1,5 @@
 //! The handle of a running node.
 
-use std::future::poll_fn;
 use std::sync::Arc;
 
 use partisan_proto::types::{Instance, LabelId};
@@ -75,7 +74,7 @@ pub struct Node {
     pub(crate) requests: Arc<Requests>,
     pub(crate) driver: Arc<Driver>,
     pub(crate) order: Order,
-    budget: Budget,
+    pub(crate) budget: Budget,
 }
 
 /// # This node
@@ -149,13 +148,6 @@ impl Node {
     #[must_use]
     pub fn recovered(&self) -> Option<&Recovered> {
         self.driver.recovered.as_ref()
-    }
-
-    /// Makes a loop of operations yield: see [`Budget`]. Await it before the operation has any
-    /// effect.
-    #[inline]
-    pub(crate) fn spend_budget(&self) -> impl Future<Output = ()> {
-        poll_fn(|cx| self.budget.poll_send(cx, || self.driver.uptime()))
     }
 
     pub(crate) async fn send_to_loop(&self, request: LoopRequest) -> Result<(), NodeError> {

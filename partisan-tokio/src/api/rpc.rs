@@ -119,7 +119,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Result<R, RequestError> {
-        self.spend_budget().await;
+        self.budget.spend().await;
         self.call(function(node, name)?, argument, options).await
     }
 
@@ -165,7 +165,7 @@ impl Node {
         argument: Bytes,
         options: impl Into<CallOptions>,
     ) -> Result<Bytes, RequestError> {
-        self.spend_budget().await;
+        self.budget.spend().await;
         self.call_bytes(function(node, name)?, argument, options).await
     }
 
@@ -183,7 +183,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<R>, RequestError> {
-        self.spend_budget().await;
+        self.budget.spend().await;
         self.send_request(function(node, name)?, argument, options).await
     }
 
@@ -206,7 +206,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Result<(), RequestError> {
-        self.spend_budget().await;
+        self.budget.spend().await;
         let payload = write_whole(argument).map_err(RequestError::Encode)?;
         let server = function(node, name)?;
         let CallOptions { timeout, lane } = options.into();
@@ -235,7 +235,7 @@ impl Node {
         argument: &T,
         options: impl Into<CallOptions>,
     ) -> Vec<(NodeId, Result<R, RequestError>)> {
-        self.spend_budget().await;
+        self.budget.spend().await;
         let name = match ProcessName::new(name) {
             Ok(name) => name,
             Err(error) => {

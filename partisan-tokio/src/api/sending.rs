@@ -404,7 +404,7 @@ impl Node {
     /// Yields to other tasks periodically. For a message to a process, also waits until the event
     /// loop has performed the operations that the message must not overtake.
     async fn before_sending(&self, options: &SendOptions) {
-        self.spend_budget().await;
+        self.budget.spend().await;
         if self.could_overtake(&options.envelope.header.destination) {
             // Boxed because this is rare: see `send_when_possible`.
             Box::pin(self.in_order()).await;

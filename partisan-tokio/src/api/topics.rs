@@ -233,7 +233,7 @@ impl<T> Topic<T> {
             }
         };
 
-        node.spend_budget().await;
+        node.budget.spend().await;
         // Try the lock first. Always awaiting it would yield to other tasks so often that
         // connections would write only small batches.
         let mut draft = match self.turn.draft.try_lock() {

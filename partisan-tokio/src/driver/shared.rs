@@ -362,13 +362,8 @@ impl Driver {
 
     /// The current time on the protocol's clock.
     pub(crate) fn clock(&self) -> Instant {
-        Instant::from_nanos(u64::try_from(self.uptime().as_nanos()).unwrap_or(u64::MAX))
-    }
-
-    /// The time since the start of the protocol's clock.
-    #[inline]
-    pub(crate) fn uptime(&self) -> std::time::Duration {
-        self.steady.origin().elapsed()
+        let nanos = self.steady.origin().elapsed().as_nanos();
+        Instant::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
     /// Converts a time to the protocol's clock. Times before the start of that clock become its

@@ -27,6 +27,7 @@ use crate::io::network::stream::Listener;
 use crate::io::network::{interfaces, reach};
 use crate::io::{NodeActivity, NodeRuntime, TaskKind, tls};
 use crate::types::error::StartError;
+use crate::types::scheduling::reset_pace;
 
 /// A node that has started.
 pub(crate) struct Started {
@@ -50,6 +51,7 @@ pub(crate) async fn start(
     if !NodeRuntime::has_timers() {
         return Err(StartError::NoTimers);
     }
+    reset_pace();
     let machine = settings.machine();
     let warnings = settings.warnings();
     let secret_error = settings.secret_error();

@@ -172,7 +172,7 @@ impl Node {
     /// [`BROADCAST_NAME`](super::BROADCAST_NAME) their broadcasts.
     ///
     /// # Cancel safety
-    /// This method is cancel safe. If the future is dropped, the name is free again.
+    /// This method is cancel safe. If the future is dropped, the node frees the name shortly.
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::NameTaken`].

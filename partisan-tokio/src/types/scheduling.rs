@@ -1,117 +1,68 @@
 //! Cooperative yielding to other tasks.
+//!
+//! Tokio makes a task yield after 128 units of its cooperative budget, and its channels charge one
+//! unit per message. At that price, connections would write small batches. So a *fast* loop pays
+//! only for every 32nd send of a handle, and for each batch that it takes from a mailbox.
+//!
+//! A *slow* loop would then keep its thread for seconds, so it also pays a unit for each slow step.
+//! The [`Pace`] is measured for the whole thread, because a loop may use many handles. A task that
+//! has merely slept, or was preempted, pays one unit for that gap, and its next burst is still fast.
+//!
+//! Only tokio's budget may cause these yields. A future that woke itself would let a later branch
+//! of a biased `select!` win, and the runtime would not poll for I/O.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::mem;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::task::coop;
 use tokio::time::Instant;
 
-/// How many operations of a fast sender cost one unit of tokio's budget.
+/// How many sends of a fast loop cost one unit of tokio's budget.
 const SENDS_PER_UNIT: u8 = 32;
 /// How many operations of a fast loop pass between two clock reads.
-const FAST_WINDOW: u8 = 2 * SENDS_PER_UNIT;
+const FAST_WINDOW: u32 = 64;
 /// How many fast operations in a row make a slow loop count as fast again.
-const SLOW_WINDOW: u8 = 8;
-/// A loop is slow if it takes this many microseconds for each operation, on average over a window.
-const SLOW_OPERATION_MICROS: u32 = 16;
+const SLOW_WINDOW: u32 = 8;
+/// A loop is slow if it takes this long for each operation, on average over a window.
+const SLOW_OPERATION: Duration = Duration::from_micros(16);
 
-/// Makes a loop of operations that never block yield to other tasks.
-///
-/// Tokio makes a task yield after 128 units of its cooperative budget, and its channels charge one
-/// unit per message. At that price, connections would write small batches. So a *fast* loop pays
-/// only for every 32nd send, starting with the first, and a receiver only for each batch that it
-/// takes.
-///
-/// A *slow* loop would then keep its thread for seconds. It reads the clock at each operation, and
-/// pays a unit whenever a window's worth of time has passed, which is at each operation that takes
-/// 128 µs. A task that has merely slept or was preempted pays one unit for that gap, so its next
-/// burst is still fast.
-///
-/// Only tokio's budget may cause the yield. A future that woke itself would let a later branch of a
-/// biased `select!` win, and the runtime would not poll for I/O.
-#[derive(Debug, Default)]
-pub(crate) struct Budget {
-    // Threads that share a handle may overwrite each other's values, which does no harm.
-    /// The operations of the current window.
-    count: AtomicU8,
-    is_slow: AtomicBool,
-    /// When the window began. It wraps around.
-    began_micros: AtomicU32,
+thread_local! {
+    static PACE: Pace = const { Pace::new() };
 }
 
-/// The [`Budget`] of a receiver that has no access to its node's clock.
-#[derive(Debug)]
-pub(crate) struct ReceiverBudget {
-    budget: Budget,
-    created: Instant,
+/// Makes a loop of a handle's sends and other requests yield.
+#[derive(Debug, Default)]
+pub(crate) struct Budget(AtomicU8);
+
+/// How fast a thread does operations. While they are slow, it reads the clock at each of them.
+struct Pace {
+    /// The operations of the current window.
+    count: Cell<u32>,
+    /// When that window began, on tokio's clock.
+    began: Cell<Option<Instant>>,
+    is_slow: Cell<bool>,
 }
 
 impl Budget {
-    /// Counts a send or another request. Poll it before the operation has any effect. `clock`
-    /// returns the time since a fixed moment, on tokio's clock.
+    /// Counts one operation. Await it before the operation has any effect.
     #[inline]
-    pub(crate) fn poll_send(
-        &self,
-        cx: &mut Context<'_>,
-        clock: impl FnOnce() -> Duration,
-    ) -> Poll<()> {
-        self.poll_spend(cx, clock, |count| count.is_multiple_of(SENDS_PER_UNIT))
-    }
-
-    /// Like [`Budget::poll_send`], for an item of a batch that the receiver has paid for.
-    #[inline]
-    pub(crate) fn poll_receive(
-        &self,
-        cx: &mut Context<'_>,
-        clock: impl FnOnce() -> Duration,
-    ) -> Poll<()> {
-        self.poll_spend(cx, clock, |_| false)
+    pub(crate) fn spend(&self) -> impl Future<Output = ()> {
+        poll_fn(|cx| self.poll_spend(cx))
     }
 
     #[inline]
-    fn poll_spend(
-        &self,
-        cx: &mut Context<'_>,
-        clock: impl FnOnce() -> Duration,
-        is_charged: impl FnOnce(u8) -> bool,
-    ) -> Poll<()> {
-        let count = self.count.load(Relaxed);
-        if count >= FAST_WINDOW || self.is_slow.load(Relaxed) {
-            return self.poll_timed(cx, count, clock(), is_charged(count));
-        }
-        if is_charged(count) {
+    fn poll_spend(&self, cx: &mut Context<'_>) -> Poll<()> {
+        // Threads that share a handle may lose a count, which does no harm. A slow step begins a
+        // new batch, so that it is not paid for twice.
+        let count = if is_slow_step() { 0 } else { self.0.load(Ordering::Relaxed) };
+        if count.is_multiple_of(SENDS_PER_UNIT) {
             ready!(coop::poll_proceed(cx)).made_progress();
         }
-        self.count.store(count + 1, Relaxed);
-        Poll::Ready(())
-    }
-
-    #[cold]
-    fn poll_timed(
-        &self,
-        cx: &mut Context<'_>,
-        count: u8,
-        now: Duration,
-        is_charged: bool,
-    ) -> Poll<()> {
-        let now_micros = now.as_micros() as u32;
-        let elapsed = now_micros.wrapping_sub(self.began_micros.load(Relaxed));
-        let is_slow = elapsed >= SLOW_OPERATION_MICROS * u32::from(count.max(SLOW_WINDOW));
-        if is_slow || is_charged {
-            ready!(coop::poll_proceed(cx)).made_progress();
-        }
-
-        self.is_slow.store(is_slow || count < SLOW_WINDOW, Relaxed);
-        if is_slow || count >= FAST_WINDOW {
-            self.began_micros.store(now_micros, Relaxed);
-            self.count.store(1, Relaxed);
-        } else {
-            self.count.store(count + 1, Relaxed);
-        }
+        self.0.store(count.wrapping_add(1), Ordering::Relaxed);
         Poll::Ready(())
     }
 }
@@ -122,16 +73,64 @@ impl Clone for Budget {
     }
 }
 
-impl ReceiverBudget {
-    pub(crate) fn new() -> Self {
-        Self { budget: Budget::default(), created: Instant::now() }
+impl Pace {
+    const fn new() -> Self {
+        Self { count: Cell::new(FAST_WINDOW), began: Cell::new(None), is_slow: Cell::new(false) }
     }
 
-    /// See [`Budget::poll_receive`].
+    /// Counts an operation, and returns whether it ends a slow step.
     #[inline]
-    pub(crate) fn poll_spend(&self, cx: &mut Context<'_>) -> Poll<()> {
-        self.budget.poll_receive(cx, || self.created.elapsed())
+    fn on_operation(&self, clock: impl FnOnce() -> Instant) -> bool {
+        let count = self.count.replace(self.count.get() + 1);
+        (count >= FAST_WINDOW || self.is_slow.get()) && self.measure(count, clock())
     }
+
+    #[cold]
+    fn measure(&self, count: u32, now: Instant) -> bool {
+        let limit = SLOW_OPERATION * count.max(SLOW_WINDOW);
+        let is_slow = self.began.get().is_some_and(|began| now.duration_since(began) >= limit);
+        self.is_slow.set(is_slow || count < SLOW_WINDOW);
+        if is_slow || count >= FAST_WINDOW {
+            self.began.set(Some(now));
+            self.count.set(1);
+        }
+        is_slow
+    }
+}
+
+/// Makes a slow loop yield before an operation that is free in a fast one.
+#[inline]
+pub(crate) fn poll_pace(cx: &mut Context<'_>) -> Poll<()> {
+    poll_paced(cx, || Some(())).map(drop)
+}
+
+/// Like [`poll_pace`], and then calls `take`. If that finds nothing, it costs nothing. Otherwise a
+/// receiver could spend its last unit here, lack one for its refill, and lose a biased `select!`.
+#[inline]
+pub(crate) fn poll_paced<T>(
+    cx: &mut Context<'_>,
+    take: impl FnOnce() -> Option<T>,
+) -> Poll<Option<T>> {
+    let unit = if is_slow_step() { Some(ready!(coop::poll_proceed(cx))) } else { None };
+    let taken = take();
+    if let (Some(unit), Some(_)) = (unit, &taken) {
+        unit.made_progress();
+    }
+    Poll::Ready(taken)
+}
+
+/// Forgets what this thread has done, so that a simulation does not depend on the one before it.
+pub(crate) fn reset_pace() {
+    PACE.with(|pace| {
+        pace.count.set(FAST_WINDOW);
+        pace.began.set(None);
+        pace.is_slow.set(false);
+    });
+}
+
+#[inline]
+fn is_slow_step() -> bool {
+    PACE.with(|pace| pace.on_operation(Instant::now))
 }
 
 /// Yields once to the other ready tasks, so that they can add work to this task's next batch.
@@ -153,74 +152,55 @@ pub(crate) async fn yield_once() {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
     use super::*;
 
-    /// The units of tokio's budget that a task has at each poll.
-    const UNITS: usize = 128;
     const FAST: Duration = Duration::from_micros(10);
     const SLOW: Duration = Duration::from_millis(1);
 
-    type Spend = fn(&Budget, &mut Context<'_>, Duration) -> Poll<()>;
-    const SEND: Spend = |budget, cx, now| budget.poll_send(cx, || now);
-    const RECEIVE: Spend = |budget, cx, now| budget.poll_receive(cx, || now);
-
-    /// A loop with a clock of its own.
-    #[derive(Default)]
-    struct Loop {
-        budget: Budget,
-        now: Cell<Duration>,
-    }
-
-    impl Loop {
-        /// How many of 100,000 operations a task with a full budget does before it must yield.
-        /// `time_of` returns the time that passes before the operation with a number.
-        async fn run(&self, spend: Spend, time_of: impl Fn(usize) -> Duration) -> usize {
-            tokio::task::yield_now().await;
-            poll_fn(|cx| {
-                let proceeds = |number: &usize| {
-                    self.now.set(self.now.get() + time_of(*number));
-                    spend(&self.budget, cx, self.now.get()).is_ready()
-                };
-                Poll::Ready((0..100_000).take_while(proceeds).count())
-            })
-            .await
+    /// Does an operation after each of these delays. Returns the slow steps and the clock reads.
+    fn run(delays: impl IntoIterator<Item = Duration>) -> (u32, u32) {
+        let pace = Pace::new();
+        let mut now = Instant::now();
+        let mut steps = 0;
+        let mut reads = 0;
+        for delay in delays {
+            now += delay;
+            steps += u32::from(pace.on_operation(|| {
+                reads += 1;
+                now
+            }));
         }
+        (steps, reads)
     }
 
-    #[tokio::test]
-    async fn a_fast_loop_keeps_its_batches() {
-        assert_eq!(Loop::default().run(SEND, |_| FAST).await, UNITS * 32);
-        assert_eq!(Loop::default().run(RECEIVE, |_| FAST).await, 100_000);
+    #[test]
+    fn a_fast_loop_pays_nothing_and_seldom_reads_the_clock() {
+        assert_eq!(run([FAST; 6_400]), (0, 100));
     }
 
-    #[tokio::test]
-    async fn a_slow_loop_yields_as_one_over_a_channel_does() {
-        for spend in [SEND, RECEIVE] {
-            let slow = Loop::default();
-            assert!(slow.run(spend, |_| SLOW).await <= UNITS + usize::from(FAST_WINDOW));
-            assert_eq!(slow.run(spend, |_| SLOW).await, UNITS);
-        }
+    #[test]
+    fn a_slow_loop_pays_for_each_step_after_its_first_window() {
+        assert_eq!(run([SLOW; 1_000]).0, 1_000 - FAST_WINDOW);
     }
 
-    #[tokio::test]
-    async fn a_loop_with_several_operations_per_slow_step_yields_after_as_many_steps() {
+    #[test]
+    fn a_step_of_many_operations_is_paid_for_at_least_once_per_window() {
         for operations in [2, 7, 20, 100] {
-            let time_of = |number: usize| {
-                if number.is_multiple_of(operations) { 4 * SLOW } else { Duration::ZERO }
+            let delay = |number| if number % operations == 0 { 4 * SLOW } else { Duration::ZERO };
+            let (paid, _) = run((0..1_000 * operations).map(delay));
+            let expected = if operations <= SLOW_WINDOW {
+                1_000
+            } else {
+                1_000.min(1_000 * operations / FAST_WINDOW)
             };
-            let steps = Loop::default().run(SEND, time_of).await / operations;
-            assert!(steps <= 2 * UNITS, "{steps} steps of {operations} operations");
+            assert!((expected - 40..=1_000).contains(&paid), "{paid} steps of {operations}");
         }
     }
 
-    #[tokio::test]
-    async fn a_burst_after_sporadic_use_is_as_long_as_any() {
-        for (spend, expected) in [(SEND, UNITS * 32), (RECEIVE, 100_000)] {
-            let sporadic = Loop::default();
-            sporadic.run(spend, |_| Duration::from_secs(1)).await;
-            assert_eq!(sporadic.run(spend, |_| FAST).await, expected);
-        }
+    #[test]
+    fn a_burst_pays_only_for_the_gap_before_it() {
+        let sporadic = [Duration::from_secs(1); 100];
+        let burst = [Duration::from_secs(1)].into_iter().chain([FAST; 10_000]);
+        assert_eq!(run(sporadic.into_iter().chain(burst)).0, run(sporadic).0 + 1);
     }
 }

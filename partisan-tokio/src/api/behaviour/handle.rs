@@ -32,6 +32,7 @@ use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::types::boxed::Boxed;
 use crate::types::error::SendError;
 use crate::types::payloads;
+use crate::types::scheduling::poll_pace;
 
 /// A handle to a local or remote server with the protocol `P`.
 ///
@@ -169,8 +170,8 @@ impl<P: Protocol> ServerHandle<P> {
     /// (`gen_server:call/2`).
     ///
     /// # Cancel safety
-    /// Dropping the future cancels the call. The server skips a request that it has not begun, and
-    /// finishes one that it has.
+    /// Dropping the future cancels the call. The server may skip a request that it has not
+    /// begun, as for [`Node::call`], and finishes one that it has.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -343,6 +344,8 @@ impl<P: Protocol> ServerHandle<P> {
         is_for_group: bool,
     ) -> Result<(), SendError> {
         let Lane { channel, key } = self.server.routed_lane();
+
+        poll_fn(poll_pace).await;
 
         // Fast path: push straight into a local mailbox, if that overtakes no queued operation.
         if channel == ChannelId::DEFAULT

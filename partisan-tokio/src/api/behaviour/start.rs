@@ -204,7 +204,8 @@ impl Node {
     /// link.
     ///
     /// # Cancel safety
-    /// As [`Node::start_server_with`].
+    /// As [`Node::start_server_with`]. A child that traps exits keeps its name until its running
+    /// handler and its `terminate` have finished, so an immediate retry can find that name taken.
     ///
     /// # Errors
     /// [`ServerStartError`].

@@ -80,7 +80,7 @@ impl Node {
         key: Bytes,
         payload: Bytes,
     ) -> Result<MessageId, SendError> {
-        self.spend_budget().await;
+        self.budget.spend().await;
         let unknown = || SendError::UnknownHandler(handler.into());
         let handler = self.broadcast_handler(handler).ok_or_else(unknown)?;
         match self.driver.add_to_burst(partisan_proto::Broadcast { handler, key, payload }).await {

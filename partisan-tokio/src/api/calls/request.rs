@@ -38,7 +38,7 @@ impl<R: DeserializeOwned> RequestHandle<R> {
     ) -> Result<Self, RequestError> {
         let server = server.into();
         let options = options.into();
-        from.0.spend_budget().await;
+        from.0.budget.spend().await;
         let payload = write_whole(request).map_err(RequestError::Encode)?;
         Self::send(from, server, payload, options, decoded).await
     }
@@ -72,7 +72,7 @@ impl<R> RequestHandle<R> {
         CallOptions { timeout, lane }: CallOptions,
         read: fn(Bytes) -> Result<R, RequestError>,
     ) -> Result<Self, RequestError> {
-        node.spend_budget().await;
+        node.budget.spend().await;
         // Wait for queued operations, so that the call does not overtake them.
         if node.is_behind() {
             Box::pin(node.in_order()).await;

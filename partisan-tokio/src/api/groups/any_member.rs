@@ -140,7 +140,7 @@ impl Node {
         let has_peer = || self.driver.published.load().routes.peers().next().is_some();
         loop {
             // Spend coop budget, so that a caller's retry loop yields even if no call is made.
-            self.spend_budget().await;
+            self.budget.spend().await;
             call.set_time(self.driver.clock());
             if let Some(server) = self.driver.services.groups.get()
                 && let mut server = server.write()

@@ -29,7 +29,7 @@ use crate::driver::processes::operations::{Operation, OperationSender};
 use crate::driver::processes::spawn::ExitNotifier;
 use crate::driver::processes::state::ProcessState;
 use crate::types::error::{NodeError, SendError};
-use crate::types::scheduling::Budget;
+use crate::types::scheduling::{poll_pace, poll_paced};
 
 /// A process: an identity on its node, and a mailbox.
 ///
@@ -57,8 +57,6 @@ pub struct Process {
     /// The signals that were moved out of `prefetched` and the mailbox while an actor was full.
     signals: SignalIndex,
     revoked: Revoked,
-    /// The budget for receiving. That for sending belongs to `node`.
-    budget: Budget,
     /// Set for an attached process, which has no task of its own and exits when this is dropped.
     exit_notifier: Option<Box<ExitNotifier>>,
     serving: Serving,
@@ -76,7 +74,6 @@ impl Process {
             skipped_inputs: SkippedInputs::default(),
             signals: SignalIndex::NONE,
             revoked: Revoked::NONE,
-            budget: Budget::default(),
             exit_notifier: None,
             serving,
         }
@@ -117,15 +114,7 @@ impl Process {
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no input is lost.
     pub async fn receive(&mut self) -> Option<Input> {
-        poll_fn(|cx| self.poll_budget(cx)).await;
-        loop {
-            if let Some(input) = self.next_wanted() {
-                return Some(input);
-            }
-            if !poll_fn(|cx| self.poll_refill(cx)).await {
-                return None;
-            }
-        }
+        poll_fn(|cx| self.poll_input(cx, Self::next_wanted)).await
     }
 
     /// As [`Process::receive`], under the name that all receivers share.
@@ -193,13 +182,20 @@ impl Process {
         !self.prefetched.is_empty() || self.signals.due().is_some()
     }
 
-    /// Makes a slow loop yield while it has inputs at hand. A refill spends the budget by itself.
+    /// Waits until `take` finds an input among those at hand, and refills them as needed. A refill
+    /// spends tokio's budget by itself.
     #[inline]
-    fn poll_budget(&self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.prefetched.is_empty() && self.skipped_inputs.is_empty() {
-            return Poll::Ready(());
+    fn poll_input(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut take: impl FnMut(&mut Self) -> Option<Input>,
+    ) -> Poll<Option<Input>> {
+        let has_inputs = !self.prefetched.is_empty() || !self.skipped_inputs.is_empty();
+        let mut input = if has_inputs { ready!(poll_paced(cx, || take(self))) } else { None };
+        while input.is_none() && ready!(self.poll_refill(cx)) {
+            input = take(self);
         }
-        self.budget.poll_receive(cx, || self.node.driver.uptime())
+        Poll::Ready(input)
     }
 
     /// Reads the next publication in place, if the next entry is a run (consecutive publications).
@@ -212,8 +208,7 @@ impl Process {
     /// arrive.
     #[inline]
     pub(crate) fn poll_entry(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        ready!(self.poll_budget(cx));
-        if self.has_prefetched() { Poll::Ready(true) } else { self.poll_refill(cx) }
+        if self.has_prefetched() { poll_pace(cx).map(|()| true) } else { self.poll_refill(cx) }
     }
 
     /// Like [`Process::poll_entry`], without registering a waker.
@@ -227,7 +222,7 @@ impl Process {
 
     /// Waits until [`Process::take_urgent`] has a signal. Returns `false` if no more can arrive.
     pub(crate) fn poll_urgent(&mut self, actor: &dyn Actor, cx: &mut Context<'_>) -> Poll<bool> {
-        ready!(self.poll_budget(cx));
+        ready!(poll_pace(cx));
         let Self { state, prefetched, signals, revoked, .. } = self;
         state.mailbox.poll_urgent(actor, prefetched, signals, revoked, cx)
     }
@@ -270,35 +265,39 @@ impl Process {
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no input is lost.
     pub async fn receive_match(&mut self, mut wanted: impl FnMut(&Input) -> bool) -> Option<Input> {
-        poll_fn(|cx| self.poll_budget(cx)).await;
+        let mut tested = 0;
+        poll_fn(|cx| self.poll_input(cx, |this| this.next_match(&mut tested, &mut wanted))).await
+    }
 
+    /// The first input at hand that `wanted` accepts. It has rejected the first `tested` skipped ones.
+    fn next_match(
+        &mut self,
+        tested: &mut usize,
+        mut wanted: impl FnMut(&Input) -> bool,
+    ) -> Option<Input> {
         // Search the inputs that were skipped earlier first, because they are older.
-        let mut index = 0;
         while let Some(offset) = self
             .skipped_inputs
-            .iter_from(index)
+            .iter_from(*tested)
             .position(|input| !self.is_revoked_input(input) && wanted(input))
         {
-            index += offset;
-            if let Some(input) = self.skipped_inputs.remove(index)
+            *tested += offset;
+            if let Some(input) = self.skipped_inputs.remove(*tested)
                 && self.should_deliver(&input)
             {
                 return Some(input);
             }
         }
 
-        loop {
-            while let Some(input) = self.next_input() {
-                if !wanted(&input) {
-                    self.skipped_inputs.push(input);
-                } else if self.should_deliver(&input) {
-                    return Some(input);
-                }
-            }
-            if !poll_fn(|cx| self.poll_refill(cx)).await {
-                return None;
+        while let Some(input) = self.next_input() {
+            if !wanted(&input) {
+                self.skipped_inputs.push(input);
+            } else if self.should_deliver(&input) {
+                return Some(input);
             }
         }
+        *tested = self.skipped_inputs.len();
+        None
     }
 
     /// Waits for more entries and prefetches them. Returns `false` if no more can arrive.

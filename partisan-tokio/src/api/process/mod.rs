@@ -223,20 +223,21 @@ impl Node {
     ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no process is left behind, and its
-    /// name is free.
+    /// name is free for the next spawn or `attach`.
     ///
     /// # Errors
     /// As [`Node::spawn_with`].
     pub async fn attach(&self, options: SpawnOptions) -> Result<Process, NodeError> {
         let state = self.new_process(self.driver.serial(), &options);
-        // If this future is dropped, the exit follows the spawn in the same queue, and precedes a
-        // retry.
+        let mut guard = KillOnDrop::new(&self.driver, state.id).linked_to(options.begin.link);
+        let (reply, attached) = oneshot::channel();
+        self.submit_spawn(Spawn::new(Arc::clone(&state), options.begin, Start::Attach(reply)))
+            .await?;
+        attached.await.map_err(|_| NodeError::Stopped)??;
+        guard.release();
+
         let notifier =
             ExitNotifier::new(self.driver.operations.clone(), state.id.serial, ExitReason::Normal);
-        let (reply, attached) = oneshot::channel();
-        let start = Start::Attach(reply);
-        self.submit_spawn(Spawn::new(Arc::clone(&state), options.begin, start)).await?;
-        attached.await.map_err(|_| NodeError::Stopped)??;
         Ok(Process::new(self.clone(), state).ending_with(notifier))
     }
 
@@ -359,7 +360,7 @@ impl Node {
         reply_to: ReplyTo,
         result: Result<Bytes, Failure>,
     ) -> Result<(), RequestError> {
-        self.spend_budget().await;
+        self.budget.spend().await;
         Ok(self.driver.reply(self.order.sender(), reply_to, result).await?)
     }
 }

@@ -42,7 +42,7 @@ impl Monitor {
         if self.down.is_some() {
             // Otherwise the receiver spends the budget. A second unit could let a later branch of a
             // biased `select!` beat a `Down` that has arrived.
-            self.node.spend_budget().await;
+            self.node.budget.spend().await;
         } else {
             let reason = match (&mut self.receiver).await {
                 Ok(Signal::Down { reason, .. }) => reason,

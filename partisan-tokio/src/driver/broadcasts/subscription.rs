@@ -26,7 +26,7 @@ use crate::config::driver::DriverConfig;
 use crate::driver::connections::PeerLane;
 use crate::driver::messaging::mailbox::NodeFlow;
 use crate::types::id_hasher::BuildFixedHasher;
-use crate::types::scheduling::ReceiverBudget;
+use crate::types::scheduling::poll_pace;
 use crate::types::sync::Mutex;
 
 /// A subscriber spends one unit of tokio's cooperative budget per this many broadcasts. At one unit
@@ -113,7 +113,6 @@ pub struct Broadcasts {
     registry: Arc<Subscriptions>,
     /// How many broadcasts were received since the task last spent cooperative budget.
     received: u8,
-    budget: ReceiverBudget,
 }
 
 impl Broadcasts {
@@ -158,7 +157,7 @@ impl Stream for Broadcasts {
             ready!(poll_proceed(cx)).made_progress();
             self.received = 0;
         } else {
-            ready!(self.budget.poll_spend(cx));
+            ready!(poll_pace(cx));
         }
         match self.queue.take(Some(cx.waker())) {
             Taken::Some(broadcast) => {
@@ -349,12 +348,7 @@ impl Subscriptions {
 
         let mut queues = self.queues.lock();
         queues.as_mut()?.entry(handler).or_default().push(Arc::clone(&queue));
-        Some(Broadcasts {
-            queue,
-            registry: Arc::clone(self),
-            received: 0,
-            budget: ReceiverBudget::new(),
-        })
+        Some(Broadcasts { queue, registry: Arc::clone(self), received: 0 })
     }
 
     fn unsubscribe(&self, queue: &Arc<Queue>) {

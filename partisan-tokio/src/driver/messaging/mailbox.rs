@@ -37,7 +37,7 @@ use tokio::task::coop;
 
 use crate::driver::connections::PeerLane;
 use crate::driver::messaging::mailboxes::{Arrived, Mailboxes};
-use crate::types::scheduling::ReceiverBudget;
+use crate::types::scheduling::poll_pace;
 use crate::types::sync::Mutex;
 
 /// A message from a node of the cluster, possibly from this node itself.
@@ -76,7 +76,6 @@ pub struct Mailbox {
     registry: Weak<Mailboxes>,
     /// The current batch: entries taken from the shared queue but not yet received.
     prefetched: VecDeque<Entry>,
-    budget: ReceiverBudget,
 }
 
 impl Mailbox {
@@ -85,7 +84,7 @@ impl Mailbox {
         name: Option<Box<str>>,
         registry: Weak<Mailboxes>,
     ) -> Self {
-        Self { queue, name, registry, prefetched: VecDeque::new(), budget: ReceiverBudget::new() }
+        Self { queue, name, registry, prefetched: VecDeque::new() }
     }
 
     /// The next message. `None` once the node has stopped and all messages are received.
@@ -99,7 +98,7 @@ impl Mailbox {
     #[inline]
     fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Option<Message>> {
         if !self.prefetched.is_empty() {
-            ready!(self.budget.poll_spend(cx));
+            ready!(poll_pace(cx));
         }
         loop {
             if let Some(message) = self.next_prefetched() {

@@ -18,10 +18,10 @@ const ITEMS: usize = 1_000;
 /// is slow.
 const MAX_RUN: usize = 200;
 
-/// Stands for a computation of a millisecond.
-fn compute() {
+/// Stands for a computation.
+fn compute_for(time: Duration) {
     // This moves the clock at its first poll, and yields only afterward.
-    tokio::time::advance(Duration::from_millis(1)).now_or_never();
+    tokio::time::advance(time).now_or_never();
 }
 
 /// Counts the items that a loop does between two runs of another task.
@@ -33,7 +33,7 @@ struct Runs {
 
 impl Runs {
     fn on_slow_item(self: &Arc<Self>) {
-        compute();
+        compute_for(Duration::from_millis(1));
         let run = self.current.fetch_add(1, Ordering::Relaxed) + 1;
         self.longest.fetch_max(run, Ordering::Relaxed);
         if run == 1 {
@@ -126,6 +126,29 @@ async fn a_server_with_slow_handlers_yields() {
     }
     indexer.call(&()).await.unwrap();
     runs.assert_short("server");
+
+    assert_yields("local cast", async || indexer.cast(&()).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fast_loop_over_many_handles_is_fast() {
+    const HANDLES: usize = 100;
+    const ROUNDS: usize = 70;
+    let node = start_simulated("a@one").await;
+    let mut processes = Vec::new();
+    for _ in 0..HANDLES {
+        let process = me(&node).await;
+        for _ in 0..ROUNDS {
+            node.send_to(process.id(), &(), &SendOptions::default()).await.unwrap();
+        }
+        processes.push(process);
+    }
+    pass(Duration::from_secs(1)).await;
+
+    for number in 0..HANDLES * ROUNDS {
+        compute_for(Duration::from_micros(2));
+        assert!(processes[number % HANDLES].receive().now_or_never().is_some(), "{number}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -175,5 +198,22 @@ async fn a_down_that_has_arrived_beats_a_message_in_a_biased_select_with_any_bud
             _ = monitor.down() => {}
             _ = inbox.recv() => panic!("the message wins after {spent} units"),
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_selective_receive_in_a_slow_loop_finds_a_down_with_the_last_unit_of_the_budget() {
+    let node = start_simulated("a@one").await;
+    let mut process = me(&node).await;
+    node.send_to(process.id(), &"skipped", &SendOptions::default()).await.unwrap();
+
+    for _ in 0..100 {
+        process.monitor(me(&node).await.id()).await;
+        pass(Duration::from_secs(1)).await;
+        yield_now().await;
+        for _ in 0..127 {
+            tokio::task::coop::consume_budget().await;
+        }
+        assert!(process.receive_match(|input| input.payload().is_none()).now_or_never().is_some());
     }
 }

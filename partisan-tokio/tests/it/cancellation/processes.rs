@@ -185,6 +185,15 @@ async fn a_dropped_attach_or_listener_frees_its_name() {
         assert_eq!(processes_of(&node).await, [listener.process()]);
     })
     .await;
+    at_each_moment(async |cancel| {
+        let node = start_simulated("a@one").await;
+        let mut parent = trapping(&node).await;
+        if cancel.run(node.attach(SpawnOptions::default().linked_to(&parent))).await.is_none() {
+            assert_unaffected(&mut parent).await;
+            assert_eq!(node.processes(), [parent.id()]);
+        }
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -316,6 +316,10 @@ impl<B: Bus> Engine for EventEngine<B> {
         self.remove_all(cx, &ExitReason::Shutdown);
     }
 
+    fn next_awaited(&self, _: u64) -> Option<u64> {
+        None
+    }
+
     fn state(&self) -> Option<Bytes> {
         None
     }

@@ -175,6 +175,10 @@ impl<S: GenServer> Engine for ServerEngine<S> {
         self.server.inspect(now, overview);
     }
 
+    fn next_awaited(&self, _: u64) -> Option<u64> {
+        None
+    }
+
     fn state(&self) -> Option<Bytes> {
         self.server.state()
     }

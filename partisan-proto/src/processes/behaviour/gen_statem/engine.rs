@@ -283,6 +283,10 @@ impl<M: GenStatem> Engine for StatemEngine<M> {
         }
     }
 
+    fn next_awaited(&self, _: u64) -> Option<u64> {
+        None
+    }
+
     fn state(&self) -> Option<Bytes> {
         self.machine.state(self.state.as_ref()?)
     }

@@ -659,6 +659,10 @@ impl Engine for SupervisorEngine {
 
     fn terminate(&mut self, _: &mut ActorContext<'_>, _: &ExitReason) {}
 
+    fn next_awaited(&self, _: u64) -> Option<u64> {
+        None
+    }
+
     fn state(&self) -> Option<Bytes> {
         None
     }
