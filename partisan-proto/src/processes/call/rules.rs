@@ -285,7 +285,7 @@ impl<D: CallDriver> Calls<D> {
     }
 
     /// Makes a spared parent serve only its own node. Later requests from peers fail with `Overloaded`. The
-    /// open ones fail as if the process had exited with its helper.
+    /// open ones fail as if the process had exited with its helper, so it must not begin them later.
     #[doc(hidden)]
     pub fn refuse_peers(&mut self, process: Serial) {
         let me = self.0.instance().node;
@@ -294,6 +294,7 @@ impl<D: CallDriver> Calls<D> {
         let mut served = table.open.served_by(process);
         served.retain(|reply_to| reply_to.node != me);
         served.iter().for_each(|reply_to| table.drop_later_reply(*reply_to));
+        table.refused.extend(served.iter().copied());
         drop(table);
 
         for reply_to in served {

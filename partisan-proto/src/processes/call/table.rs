@@ -57,9 +57,10 @@ pub struct CallTable<C> {
     pub(super) stream_senders: OrderedSet<Serial>,
     /// The processes that serve only their own node.
     pub(super) local_only: OrderedSet<Serial>,
-    /// The queued requests that the shutdown has refused. `None` unless the node is shutting down with
-    /// `refuse_queued_at_shutdown`.
-    refused: Option<OrderedSet<ReplyTo>>,
+    /// Whether the node is shutting down with `refuse_queued_at_shutdown`.
+    refuses_queued: bool,
+    /// The requests that the shutdown has failed although their server may still dequeue them.
+    pub(super) refused: OrderedSet<ReplyTo>,
     /// The trace contexts of the open calls that this node serves. Most calls have none.
     traces: OrderedMap<ReplyTo, TraceParent>,
 }
@@ -119,7 +120,8 @@ impl<C> CallTable<C> {
             of_library: OrderedSet::new(),
             stream_senders: OrderedSet::new(),
             local_only: OrderedSet::new(),
-            refused: None,
+            refuses_queued: false,
+            refused: OrderedSet::new(),
             traces: OrderedMap::new(),
         }
     }
@@ -224,27 +226,25 @@ impl<C> CallTable<C> {
     /// [`CallConfig::refuse_queued_at_shutdown`].
     #[doc(hidden)]
     pub fn on_stopping(&mut self) {
-        if self.limits.refuse_queued_at_shutdown {
-            self.refused.get_or_insert_default();
-        }
+        self.refuses_queued = self.limits.refuse_queued_at_shutdown;
     }
 
     /// Returns whether a shutdown refuses this request, which its server then never begins.
     /// `is_queued_in_host` says that a host knows that it has not been dequeued.
     pub(super) fn refuse_if_queued(&mut self, request: &ReplyTo, is_queued_in_host: bool) -> bool {
-        let (Some(refused), Some(call)) = (&mut self.refused, self.open.get(request)) else {
+        let Some(call) = self.open.get(request).filter(|_| self.refuses_queued) else {
             return false;
         };
         let is_queued_here = matches!(self.queues, Queues::Here(_))
             && matches!(call.wait.stage, Stage::Queued | Stage::Counted);
         let is_refused = (is_queued_here || is_queued_in_host) && !call.wait.keeps_error;
-        refused.extend(is_refused.then_some(*request));
+        self.refused.extend(is_refused.then_some(*request));
         is_refused
     }
 
     #[inline]
     fn is_refused_by_shutdown(&self, request: &ReplyTo) -> bool {
-        self.refused.as_ref().is_some_and(|refused| refused.contains(request))
+        !self.refused.is_empty() && self.refused.contains(request)
     }
 
     /// Drops all open calls and their callers without an outcome, because the node has stopped.
@@ -475,7 +475,7 @@ impl<C> CallTable<C> {
                 });
             }
             (Queues::InHost(ended), Some(server)) => {
-                let is_refused = self.refused.as_ref().is_some_and(|it| it.contains(address));
+                let is_refused = !self.refused.is_empty() && self.refused.contains(address);
                 ended.push(EndedRequest { server, request: *address, abandoned_at, is_refused });
             }
             _ => {}
