@@ -288,6 +288,7 @@ impl ProcessHost {
         let name = self.mailboxes.directory.changed_by(&event);
         self.report_startup(node, now, out);
         self.pass_trace(node, &event);
+        self.announce_early_mail(node, &event);
         if let Some(stop) = &self.stop {
             node.on_processes_stopping(stop);
         }

@@ -140,7 +140,8 @@ impl<E: Engine> Behaviour<E> {
     /// [`Failure::Overloaded`]. Signals are always buffered, and system requests always pass.
     ///
     /// By default, the limits are those of the process's mailbox, but at least [`DEFAULT_HELD`]
-    /// inputs and 16 MiB.
+    /// inputs and 16 MiB. The messages that a starting node has held for the process's name come on
+    /// top of these default limits.
     ///
     /// While a handler of an `AsyncServer` is pending, excess inputs stay in
     /// the mailbox instead, and none is dropped.

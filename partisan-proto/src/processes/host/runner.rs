@@ -42,6 +42,8 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     /// `None` unless the actor is a supervisor.
     status: Option<HostStatus>,
     mailbox_limit: Load,
+    /// Boxed, because a node may run a million actors, and few get any.
+    early_mail: Option<Box<Load>>,
     takes_runs: bool,
     runs: Option<Arc<dyn RunMailboxes>>,
     is_keyed_server: bool,
@@ -111,6 +113,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             names: None,
             status: None,
             mailbox_limit: Load::default(),
+            early_mail: None,
             takes_runs,
             runs: None,
             is_keyed_server,
@@ -169,6 +172,13 @@ impl<A: Actor + ?Sized> Runner<A> {
     #[doc(hidden)]
     pub const fn set_mailbox_limit(&mut self, limit: Load) {
         self.mailbox_limit = limit;
+    }
+
+    /// Lets a behavior buffer this many more messages until it has started, because its node has held
+    /// them for its name and releases them all at once.
+    #[doc(hidden)]
+    pub fn expect_early_mail(&mut self, load: Load) {
+        self.early_mail = Some(Box::new(load));
     }
 
     /// See [`Actor::label`].
@@ -368,6 +378,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         cx.clock = Some(&self.clock);
         cx.runs = self.runs.as_deref();
         cx.mailbox_limit = self.mailbox_limit;
+        cx.early_mail = self.early_mail.as_deref();
         cx.is_congested = self.output.is_congested();
         cx.rtt = self.rtt.as_ref();
         cx.names = &self.names;

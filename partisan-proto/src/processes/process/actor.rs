@@ -265,6 +265,8 @@ pub struct ActorContext<'a> {
     pub(crate) status: &'a Option<HostStatus>,
     /// The limit of the process's mailbox, or zero if the driver has not stated it.
     pub(crate) mailbox_limit: Load,
+    /// What the node had held for the process's name when it was spawned.
+    pub(crate) early_mail: Option<&'a Load>,
     /// Whether the actor's output was congested when this step began.
     pub(crate) is_congested: bool,
     /// When the caller of the current request times out.
@@ -319,6 +321,7 @@ impl<'a> ActorContext<'a> {
             names: &None,
             status: &None,
             mailbox_limit: Load::default(),
+            early_mail: None,
             is_congested: false,
             deadline: None,
             call_class: None,

@@ -212,7 +212,7 @@ pub(crate) fn actor_task(
     });
 
     let code = async move {
-        actor.step(Runner::start);
+        actor.start();
         loop {
             if let Some(reason) = poll_fn(|task| actor.poll(task)).await {
                 return reason;
@@ -231,6 +231,13 @@ pub(crate) fn actor_task(
 }
 
 impl ActorTask {
+    fn start(&mut self) {
+        if let Some(load) = self.process.state().early_mail.lock().take() {
+            self.runner.expect_early_mail(*load);
+        }
+        self.step(Runner::start);
+    }
+
     /// Runs steps and performs their effects until the actor exits. Returns the exit reason, or
     /// `None` if the actor must move to the event loop.
     #[inline]

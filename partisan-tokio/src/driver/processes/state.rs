@@ -8,7 +8,7 @@ use partisan_proto::types::Serial;
 use partisan_proto::{CommandError, ProcessId, Signal};
 use tokio::sync::oneshot;
 
-use crate::driver::messaging::mailbox::{MailboxQueue, NodeFlow};
+use crate::driver::messaging::mailbox::{Load, MailboxQueue, NodeFlow};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::sync::Mutex;
@@ -31,6 +31,8 @@ pub(crate) struct ProcessState {
     must_end: AtomicBool,
     /// The number of the actor's running handler plus one, or zero if none runs.
     running_handler: AtomicU64,
+    /// What the node had held for the process's name, until its actor starts. Boxed, because few have any.
+    pub(crate) early_mail: Mutex<Option<Box<Load>>>,
     expected: Mutex<Result<HashMap<u64, Expected, BuildIdHasher>, Gone>>,
 }
 
@@ -76,6 +78,7 @@ impl ProcessState {
             is_supervisor: AtomicBool::new(false),
             must_end: AtomicBool::new(false),
             running_handler: AtomicU64::new(0),
+            early_mail: Mutex::default(),
             expected: Mutex::new(Ok(HashMap::default())),
         }
     }

@@ -2,18 +2,21 @@
 
 use futures_util::future::join_all;
 use partisan_proto::driver::mailbox::Load;
-use partisan_proto::endpoint::Network;
+use partisan_proto::endpoint::{EndpointOptions, Network};
 use partisan_proto::interface::{Server, SpawnOptions};
 use partisan_proto::processes::{ActorContext, Input as ActorInput};
 use partisan_proto::wire::Destination;
 use partisan_proto::{ChannelId, Contact, Send, Signal};
-use partisan_sim::services::Sweep;
+use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tests::tcp_config;
-use partisan_tokio::behaviour::{AsyncServerProcess, ServerRef, StartOptions};
+use partisan_tokio::behaviour::supervisor::{ChildSpec, Strategy};
+use partisan_tokio::behaviour::{
+    AsyncServerProcess, ServerRef, StartOptions, Supervisor, SupervisorProcess,
+};
 use partisan_tokio::{
-    CallError, Config, Failure, LocalCluster, Node, NodeId, SendOptions, Service, ServiceOptions,
-    Settings,
+    CallError, Config, DriverConfig, Failure, LocalCluster, Node, NodeId, SendOptions, Service,
+    ServiceOptions, Settings,
 };
 
 use super::{Runs, Worker, with_both_options, worker_name};
@@ -77,6 +80,97 @@ fn a_service_loses_no_early_call_or_cast_under_any_overlay() {
             Ok(())
         });
     }
+}
+
+/// More than a behavior buffers at least, and than the mailboxes of these tests hold.
+const MANY: u32 = 3_000;
+const SMALL_MAILBOX: Load = Load { messages: 1_500, bytes: 1 << 20 };
+
+/// Casts [`MANY`] numbers to a name before its server starts, and one afterward. Returns what the server
+/// has got.
+async fn held_casts(
+    simulation: &Simulation,
+    start: impl AsyncFnOnce(&Node, Runs) -> Outcome,
+) -> Outcome<Vec<u32>> {
+    let driver = DriverConfig { mailbox_messages: SMALL_MAILBOX.messages, ..simulation.driver() };
+    let config = with_both_options(Config::default());
+    let cluster = LocalCluster::builder(2).config(config).driver(driver).start().await?;
+    cluster.join_all(MINUTE).await?;
+    let worker = cluster.node(0).server::<Worker>((cluster.node(1).id(), worker_name()));
+    for number in 0..MANY {
+        worker.cast(&number).await;
+    }
+    pass(SECOND).await;
+
+    let runs = Runs::default();
+    start(cluster.node(1), runs.clone()).await?;
+    worker.cast(&MANY).await;
+    pass(SECOND).await;
+    Ok(runs.list())
+}
+
+#[test]
+fn a_server_gets_all_held_casts_before_later_ones_even_beyond_its_mailbox() {
+    for is_supervised in [false, true] {
+        Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+            let start = async |node: &Node, runs: Runs| {
+                if !is_supervised {
+                    return start_worker(node, &runs).await;
+                }
+                let worker = move || AsyncServerProcess::of_async(Worker(runs.clone(), ms(0)));
+                let child = ChildSpec::new("worker", worker).name(worker_name());
+                node.start_supervisor(Supervisor::new(Strategy::OneForOne).child(child)).await?;
+                Ok(())
+            };
+            assert!(held_casts(&simulation, start).await? == Vec::from_iter(0..=MANY));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn an_explicit_max_held_also_limits_the_held_casts() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let start = async |node: &Node, runs| {
+            let worker = AsyncServerProcess::of_async(Worker(runs, ms(0))).max_held(2);
+            node.start_server_with(worker_name(), worker).await?;
+            Ok(())
+        };
+        assert_eq!(held_casts(&simulation, start).await?, [0, 1, MANY]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_supervised_server_of_an_endpoint_gets_all_held_casts() {
+    let mut network = Network::default();
+    for _ in 0..2 {
+        let change = |options: &mut EndpointOptions| {
+            options.config = with_both_options(Config::default());
+            options.host.mailbox = SMALL_MAILBOX;
+        };
+        network.start(change).unwrap();
+    }
+    let now = network.now();
+    network[0].join(now, Contact::at(Network::address(1))).unwrap();
+    let sender = network[0].attach(now, SpawnOptions::default()).unwrap();
+    network.run_for(SECOND);
+
+    let now = network.now();
+    let server = ServerRef::<Worker>::named(network[1].id(), worker_name());
+    let cast_all = |cx: &mut ActorContext<'_>| (0..MANY).try_for_each(|it| server.cast(cx, &it));
+    network[0].act(now, sender, cast_all).unwrap().unwrap();
+    network.run_for(SECOND);
+
+    let now = network.now();
+    let runs = Runs::default();
+    let log = runs.clone();
+    let worker = move || AsyncServerProcess::of_async(Worker(log.clone(), ms(0)));
+    let supervisor = Supervisor::new(Strategy::OneForOne)
+        .child(ChildSpec::new("worker", worker).name(worker_name()));
+    network[1].spawn(now, SupervisorProcess::new(supervisor), SpawnOptions::default()).unwrap();
+    network.run_for(SECOND);
+    assert!(runs.list() == Vec::from_iter(0..MANY));
 }
 
 #[test]

@@ -127,7 +127,7 @@ impl<E: Engine> Behaviour<E> {
     /// Buffers an input. At the limit, a request is refused and a message dropped, but a signal is
     /// kept.
     pub(super) fn hold(&mut self, cx: &mut ActorContext<'_>, input: Input) {
-        let is_full = self.is_buffer_full() && !self.can_hold_like_mailbox(cx);
+        let is_full = self.is_buffer_full() && !self.can_hold_like_mailbox(cx, &input);
         match &input {
             Input::Request { reply_to, .. } if is_full => {
                 return cx.refuse_request(*reply_to, Failure::Overloaded);
@@ -149,11 +149,18 @@ impl<E: Engine> Behaviour<E> {
 
     /// A behavior that does not run must empty its mailbox to find system requests, so the buffer
     /// takes the mailbox's place.
-    fn can_hold_like_mailbox(&self, cx: &ActorContext<'_>) -> bool {
+    ///
+    /// A starting node releases all mail for a name at once, however full that makes the mailbox. Those
+    /// messages have no sender left that could wait or retry, so they get capacity of their own.
+    fn can_hold_like_mailbox(&self, cx: &ActorContext<'_>, input: &Input) -> bool {
+        let is_starting = matches!(self.phase, Phase::Waiting | Phase::Beginning);
+        let early = cx.early_mail.filter(|_| is_starting && matches!(input, Input::Message { .. }));
+        let early = early.copied().unwrap_or_default();
         self.phase != Phase::Running
             && !self.is_max_held_explicit
-            && self.statistics.held < cx.mailbox_limit.messages as u64
-            && self.held_bytes < cx.mailbox_limit.bytes
+            && self.statistics.held
+                < cx.mailbox_limit.messages.saturating_add(early.messages) as u64
+            && self.held_bytes < cx.mailbox_limit.bytes.saturating_add(early.bytes)
     }
 
     fn on_dropped(&mut self, cx: &mut ActorContext<'_>) {
