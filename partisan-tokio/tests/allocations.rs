@@ -9,8 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::config::{ManagerConfig, PluggableConfig};
-use partisan_tokio::{Node, SendOptions, Settings, SimulatedNetwork};
+use partisan_tokio::{Node, SendOptions, Settings, SimulatedNetwork, TopicEvent};
 use support::{DEADLINE, contact, name, pair, pass, soon};
+
+/// Glibc maps an allocation of this size by itself, at first.
+const LARGE: usize = 128 << 10;
 
 struct Counting;
 
@@ -18,6 +21,7 @@ struct Counting;
 thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
     static BYTES: Cell<isize> = const { Cell::new(0) };
+    static LARGE_SHRINKS: Cell<u64> = const { Cell::new(0) };
 }
 
 // SAFETY: every call is forwarded unchanged to the system allocator.
@@ -31,6 +35,13 @@ unsafe impl GlobalAlloc for Counting {
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         BYTES.set(BYTES.get().wrapping_sub_unsigned(layout.size()));
         unsafe { System.dealloc(pointer, layout) }
+    }
+
+    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        BYTES.set(BYTES.get().wrapping_sub_unsigned(layout.size()).wrapping_add_unsigned(size));
+        LARGE_SHRINKS.set(LARGE_SHRINKS.get() + u64::from((LARGE..layout.size()).contains(&size)));
+        unsafe { System.realloc(pointer, layout, size) }
     }
 }
 
@@ -64,6 +75,26 @@ async fn plain_messages_do_not_allocate_after_the_first_rounds() {
     // messages, and sometimes one for a timer of the protocol.
     let warm = rounds[10..].iter().max().unwrap();
     assert!(*warm < 100, "allocations for each 1,000 messages: {rounds:?}");
+}
+
+/// The allocator would map the next buffer anew, and each of its pages would fault.
+#[tokio::test]
+async fn long_messages_and_publications_shrink_no_buffer() {
+    let (a, b) = pair().await;
+    let mut inbox = b.inbox().unwrap();
+    let mut subscriber =
+        b.topic::<(String, u32)>("pages").await.unwrap().subscribe().await.unwrap();
+    let topic = a.topic("pages").await.unwrap();
+    // The field after the text makes the encoder double its buffer.
+    let page = ("x".repeat(900_000), 1_u32);
+
+    let before = LARGE_SHRINKS.get();
+    a.send(b.id(), &page, &SendOptions::default()).await.unwrap();
+    topic.publish(&page).await.unwrap();
+    assert_eq!(LARGE_SHRINKS.get(), before);
+
+    assert_eq!(soon(inbox.recv()).await.unwrap().decode::<(String, u32)>().unwrap(), page);
+    assert_eq!(soon(subscriber.recv()).await, Some(TopicEvent::Message(page)));
 }
 
 /// Returns the heap size of a node with small limits after `visits` distinct nodes have joined it.

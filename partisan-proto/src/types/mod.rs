@@ -55,7 +55,7 @@ pub use self_describing::{Binary, read_declared, read_or_explain, write_declared
 #[cfg(feature = "cbor")]
 pub use self_describing::{SelfDescribing, SelfDescribingError};
 pub(crate) use serialized::append_flat;
-pub use serialized::{NotWritten, append, write_behind, write_stored, write_whole};
+pub use serialized::{NotWritten, append, into_payload, write_behind, write_stored, write_whole};
 pub use spec::{
     Address, ChannelSpec, Host, MAX_ADDRESSES, MAX_TAGS, Member, NodeSpec, parse_addresses,
 };

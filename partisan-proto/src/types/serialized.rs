@@ -93,6 +93,17 @@ pub fn append(
     Ok(buffer)
 }
 
+/// Turns a long buffer into a payload whose memory is about its length, which is all that queues count.
+///
+/// A buffer with much unused capacity is copied instead of shrunk. Glibc reuses a large allocation only if
+/// it has seen one of that size freed, so it would map and fault in each shrunk buffer anew.
+#[doc(hidden)]
+#[must_use]
+pub fn into_payload(buffer: Vec<u8>) -> Bytes {
+    let is_compact = buffer.capacity() - buffer.len() <= buffer.len() / 16;
+    if is_compact { buffer.into() } else { Bytes::copy_from_slice(&buffer) }
+}
+
 /// As [`append`], for the protocol's own types, which always serialize.
 #[inline]
 pub(crate) fn append_flat(buffer: &mut Vec<u8>, value: &impl Serialize) {

@@ -13,7 +13,7 @@ use partisan_proto::driver::fast_path::Fence;
 use partisan_proto::driver::host::Sender;
 use partisan_proto::driver::queues::{RecordFrame, Share};
 use partisan_proto::interface::Lane;
-use partisan_proto::types::{Target, append, write_whole};
+use partisan_proto::types::{Target, append, into_payload, write_whole};
 use partisan_proto::wire::{AppHeader, Destination};
 use partisan_proto::{ChannelId, Command, CommandError, NodeId, NodeName};
 use serde::Serialize;
@@ -607,9 +607,8 @@ impl Node {
         buffer.clear();
         let mut buffer = append(buffer, message).map_err(SendError::Encode)?;
         if buffer.len() > MAX_RETAINED_BUFFER_BYTES {
-            // The buffer would not be retained, so the send queue gets it instead of a copy.
-            buffer.shrink_to_fit();
-            return Ok(then(Payload::Shared(&buffer.into())));
+            // The buffer would not be retained, so the send queue can share it.
+            return Ok(then(Payload::Shared(&into_payload(buffer))));
         }
         let result = then(Payload::Borrowed(&buffer));
         buffer.clear();

@@ -10,7 +10,7 @@ use super::messages::Stamp;
 use super::progress::POLL_INTERVAL;
 use super::{TopicName, TopicRefusal, record};
 use crate::interface::Lane;
-use crate::types::{CommandError, Duration, Instant, ProcessId};
+use crate::types::{CommandError, Duration, Instant, ProcessId, into_payload};
 
 /// The capacity, in bytes, that a draft keeps for its next publication.
 const MAX_RETAINED_BYTES: usize = 4 << 10;
@@ -91,10 +91,7 @@ impl Draft {
     /// memory of the second one.
     #[doc(hidden)]
     pub fn take_shared(&mut self) -> impl Iterator<Item = (ProcessId, [Bytes; 2])> {
-        let mut bytes = mem::take(&mut self.bytes);
-        // A send queue counts only the length, and the vector may have doubled.
-        bytes.shrink_to_fit();
-        let mut event = Bytes::from(bytes);
+        let mut event = into_payload(mem::take(&mut self.bytes));
         event.advance(record::HEAD.min(event.len()));
         let length = event.len();
         let start = event.split_to(UNSHARED_BYTES.min(length));

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use parking_lot::MutexGuard;
 use partisan_proto::Instant;
 use partisan_proto::driver::queues::{LaneShares, QueueGauge, QueueLimits, Room, Share};
+use partisan_proto::types::into_payload;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{self, AppHeader, COMPRESS_FROM, CallFrame, FRAME_PREFIX, Frame};
 use tokio::sync::Notify;
@@ -459,8 +460,7 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
 
     let shorter = wire::compress_frame(&encoded, &mut out);
     // `out` was allocated for the worst case.
-    out.shrink_to_fit();
-    shorter.then(|| out.into())
+    shorter.then(|| into_payload(out))
 }
 
 #[cfg(test)]
