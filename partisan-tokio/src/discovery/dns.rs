@@ -94,7 +94,7 @@ impl Dns {
     async fn query_resolvers(&self) -> Result<Answer, NetError> {
         // Each lookup reads the system's configuration again, because it may change.
         let servers = match &self.resolvers[..] {
-            [] => NameServers::of_system()?,
+            [] => NameServers::of_system().await?,
             addresses => NameServers::at(addresses)?,
         };
         match &self.records {
@@ -110,7 +110,7 @@ impl Dns {
         let found = resolve(address).await.map_err(|error| error.to_string())?;
         let found: OrderedSet<SocketAddr> = found.into_iter().collect();
         // Without a listed server, the name is probably from the hosts file, and nothing would answer.
-        let Some(servers) = NameServers::of_system().ok().filter(|it| !it.is_fallback) else {
+        let Some(servers) = NameServers::of_system().await.ok().filter(|it| !it.is_fallback) else {
             return Ok((found, self.every));
         };
         let servers = servers.with_short_wait();

@@ -48,6 +48,7 @@
 mod dns;
 mod file;
 mod host_name;
+mod hosts_file;
 mod name_servers;
 mod on_caller;
 mod run;

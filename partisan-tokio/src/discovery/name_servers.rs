@@ -8,7 +8,8 @@
 //!
 //! This module also walks the search list, because an internal server may stall on a name outside
 //! its zone, and hickory would not ask it for the next one in time. An answer waits a moment for
-//! the names that come earlier in that list.
+//! the names that come earlier in that list. The address of an SRV target also waits for the server
+//! that named the target, because a public server may have a wildcard for the domain.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -25,12 +26,14 @@ use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::Name;
 use tokio::time::{Instant, timeout_at};
 
+use super::hosts_file;
+
 /// The longest wait for the other servers after a denial. A whole lookup may take 30 s.
 const MAX_DENIAL_DELAY: Duration = Duration::from_secs(10);
 /// How long a server may lag behind another's denial, where that denial is probably right.
 const GRACE: Duration = Duration::from_millis(100);
-/// The usual wait for the open queries about names that come earlier in the search list.
-const EARLIER_NAMES_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long an answer usually waits for the open queries of a better [`Rank`].
+const BETTER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The name servers for one lookup, which may consist of many queries.
 #[derive(Clone)]
@@ -38,8 +41,8 @@ pub(super) struct NameServers<R = TokioResolver> {
     resolvers: Arc<[R]>,
     /// How long a denial waits for the answers of the other servers.
     denial_delay: Duration,
-    /// How long an answer waits for the open queries about earlier names.
-    earlier_names_timeout: Duration,
+    /// How long an answer waits for the open queries of a better rank.
+    better_answer_timeout: Duration,
     search: Vec<Name>,
     /// A name with at least this many dots is tried as it is before the search list.
     ndots: usize,
@@ -49,23 +52,35 @@ pub(super) struct NameServers<R = TokioResolver> {
     source: Arc<OnceLock<usize>>,
 }
 
+/// The precedence of a query's answer. The lowest wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// The position of its name in the search list.
+    candidate: usize,
+    /// Whether another server has given the lookup's first answer.
+    is_secondhand: bool,
+}
+
 impl NameServers {
     /// The system's servers, with its search list and hosts file.
-    pub(super) fn of_system() -> Result<Self, NetError> {
+    pub(super) async fn of_system() -> Result<Self, NetError> {
         let (mut config, mut options, is_fallback) = read_system_config()?;
         // As in the C library, the host's own domain applies only if there is no search list.
         let mut search = std::mem::take(&mut config.search);
         if search.is_empty() {
             search.extend(config.domain.take());
         }
-        options.use_hosts_file = ResolveHosts::Always;
+        options.use_hosts_file = ResolveHosts::Never;
+        let hosts = hosts_file::read().await?;
 
         let resolvers = std::mem::take(&mut config.name_servers).into_iter().map(|server| {
             let mut config = config.clone();
             config.name_servers = vec![server];
-            resolver(config, options.clone())
+            let mut resolver = resolver(config, options.clone())?;
+            resolver.set_hosts(Arc::clone(&hosts));
+            Ok(resolver)
         });
-        let resolvers = resolvers.collect::<Result<_, _>>()?;
+        let resolvers = resolvers.collect::<Result<_, NetError>>()?;
         let servers = Self::new(resolvers, options.timeout.min(MAX_DENIAL_DELAY));
         Ok(Self { search, ndots: options.ndots, is_fallback, ..servers })
     }
@@ -86,7 +101,7 @@ impl<R> NameServers<R> {
         Self {
             resolvers: resolvers.into(),
             denial_delay,
-            earlier_names_timeout: EARLIER_NAMES_TIMEOUT,
+            better_answer_timeout: BETTER_ANSWER_TIMEOUT,
             search: Vec::new(),
             ndots: 0,
             is_fallback: false,
@@ -96,7 +111,7 @@ impl<R> NameServers<R> {
 
     /// Shortens the wait for earlier names, for a caller with a short deadline that verifies the answer.
     pub(super) fn with_short_wait(self) -> Self {
-        Self { earlier_names_timeout: GRACE, ..self }
+        Self { better_answer_timeout: GRACE, ..self }
     }
 
     /// The fully qualified names that `name` may stand for, in the order of the C library.
@@ -116,7 +131,7 @@ impl<R> NameServers<R> {
     /// informative error.
     ///
     /// Each server is asked for the next candidate once it has failed on the current one, or `GRACE`
-    /// after another server has. Its earlier queries stay open, and their answers take precedence.
+    /// after another server has denied it. Its earlier queries stay open, and their answers take precedence.
     pub(super) async fn ask<'a, T, F: Future<Output = Result<T, NetError>>>(
         &'a self,
         name: Name,
@@ -129,27 +144,28 @@ impl<R> NameServers<R> {
             async move { (server, candidate, response.await) }
         };
         let servers = 0..self.resolvers.len();
-        let mut responses: FuturesUnordered<_> = servers.map(|server| send(server, 0)).collect();
+        let mut responses: FuturesUnordered<_> =
+            servers.clone().map(|server| send(server, 0)).collect();
         // The latest candidate of each server, and when it was sent.
         let mut latest = vec![(0, Instant::now()); self.resolvers.len()];
-        let mut failed_at: Vec<Option<Instant>> = vec![None; last];
+        let mut denied_at: Vec<Option<Instant>> = vec![None; last];
         let mut errors = Vec::new();
-        // The candidate of each open query, and the answer for the earliest candidate so far.
-        let mut open = vec![0; self.resolvers.len()];
-        let mut best: Option<(usize, usize, T)> = None;
+        // The rank of each open query, and the answer with the best rank so far.
+        let mut open = Vec::from_iter(servers.map(|server| self.rank(server, 0)));
+        let mut best: Option<(Rank, usize, T)> = None;
         let mut deadline = self.is_fallback.then(|| Instant::now() + self.denial_delay);
 
         while best.as_ref().is_none_or(|(first, ..)| open.iter().any(|other| other < first)) {
             let skips = latest.iter().enumerate().filter_map(|(server, (candidate, sent_at))| {
-                Some(((*failed_at.get(*candidate)?)?.max(*sent_at) + GRACE, Some(server)))
+                Some(((*denied_at.get(*candidate)?)?.max(*sent_at) + GRACE, Some(server)))
             });
             let timer = skips.chain(deadline.map(|at| (at, None))).min();
             let response = match timer {
                 Some((at, lagging)) => timeout_at(at, responses.next()).await.map_err(|_| lagging),
                 None => Ok(responses.next().await),
             };
-            if let Ok(Some((_, candidate, _))) = &response
-                && let Some(index) = open.iter().position(|other| other == candidate)
+            if let Ok(Some((server, candidate, _))) = response
+                && let Some(index) = open.iter().position(|it| *it == self.rank(server, candidate))
             {
                 open.swap_remove(index);
             }
@@ -158,10 +174,11 @@ impl<R> NameServers<R> {
                 Ok(None) | Err(None) => break,
                 Err(Some(lagging)) => lagging,
                 Ok(Some((server, candidate, Ok(answer)))) => {
-                    let timeout = Instant::now() + self.earlier_names_timeout;
+                    let timeout = Instant::now() + self.better_answer_timeout;
                     deadline = Some(deadline.map_or(timeout, |at| at.min(timeout)));
-                    best.take_if(|(first, ..)| candidate < *first);
-                    best.get_or_insert((candidate, server, answer));
+                    let rank = self.rank(server, candidate);
+                    best.take_if(|(first, ..)| rank < *first);
+                    best.get_or_insert((rank, server, answer));
                     continue;
                 }
                 Ok(Some((server, candidate, Err(error)))) if candidate == last => {
@@ -170,8 +187,9 @@ impl<R> NameServers<R> {
                     errors.push((server, error));
                     continue;
                 }
-                Ok(Some((server, candidate, Err(_)))) => {
-                    failed_at[candidate].get_or_insert_with(Instant::now);
+                Ok(Some((server, candidate, Err(error)))) => {
+                    denied_at[candidate] =
+                        denied_at[candidate].or_else(|| is_denial(&error).then(Instant::now));
                     if candidate < latest[server].0 {
                         continue;
                     }
@@ -180,13 +198,17 @@ impl<R> NameServers<R> {
             };
             let next = latest[server].0 + 1;
             latest[server] = (next, Instant::now());
-            open.push(next);
+            open.push(self.rank(server, next));
             responses.push(send(server, next));
         }
 
         let Some((_, server, answer)) = best else { return Err(self.best_error(errors)) };
         _ = self.source.set(server);
         Ok(answer)
+    }
+
+    fn rank(&self, server: usize, candidate: usize) -> Rank {
+        Rank { candidate, is_secondhand: self.source.get().is_some_and(|source| *source != server) }
     }
 
     /// When to stop waiting for the other servers after this error. A target that the source of its
@@ -322,7 +344,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_server_that_stalls_on_one_candidate_is_asked_for_the_next() {
         let denial = || denies(ResponseCode::NXDomain);
-        let longest = (GRACE + EARLIER_NAMES_TIMEOUT).as_millis();
+        let longest = (GRACE + BETTER_ANSWER_TIMEOUT).as_millis();
         // The internal server's responses for `a.` and `a.corp.`, which of them wins, and when.
         let cases = [
             ([SILENT, (1, Ok(()))], "a.corp.", longest + 2),
@@ -340,6 +362,50 @@ mod tests {
             };
             let began = Instant::now();
             assert_eq!(servers.ask("a".parse().unwrap(), respond).await.unwrap(), winner);
+            assert_eq!(began.elapsed().as_millis(), millis);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_denial_hastens_other_servers_to_the_next_candidate() {
+        use ResponseCode::{NXDomain, Refused, ServFail};
+        let timeout = (1, Err(NetError::Timeout));
+        for (response, winner) in [
+            (denies(ServFail), "a."),
+            (timeout, "a."),
+            (denies(NXDomain), "a.corp."),
+            (denies(Refused), "a.corp."),
+        ] {
+            let slow_at_first = [(2_000, Ok(())), (1, Ok(()))];
+            let mut servers =
+                NameServers::new(vec![slow_at_first, [response.clone(), response]], DELAY);
+            servers.search = vec!["corp".parse().unwrap()];
+            let respond = async |script: &[Scripted; 2], name: Name| {
+                let (millis, response) = script[usize::from(name.num_labels()) - 1].clone();
+                sleep_until(Instant::now() + Duration::from_millis(millis)).await;
+                response.map(|()| name.to_ascii())
+            };
+            assert_eq!(servers.ask("a".parse().unwrap(), respond).await.unwrap(), winner);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_address_of_a_target_waits_a_second_for_the_server_that_named_it() {
+        // The response of that server, whose answer wins, and when.
+        for (response, winner, millis) in [
+            ((25, Ok(())), "source", 25),
+            (SILENT, "public", 2 + BETTER_ANSWER_TIMEOUT.as_millis()),
+            (denies(ResponseCode::NXDomain), "public", 2),
+        ] {
+            let servers =
+                NameServers::new(vec![("public", (2, Ok(()))), ("source", response)], DELAY);
+            servers.source.set(1).unwrap();
+            let began = Instant::now();
+            let respond = async |(name, (millis, response)): &(&'static str, Scripted), _| {
+                sleep_until(began + Duration::from_millis(*millis)).await;
+                response.clone().map(|()| *name)
+            };
+            assert_eq!(servers.ask(Name::root(), respond).await.unwrap(), winner);
             assert_eq!(began.elapsed().as_millis(), millis);
         }
     }

@@ -13,10 +13,6 @@ static LOOKUP_PERMITS: Semaphore = Semaphore::const_new(64);
 
 /// All socket addresses for an address, in the order of the resolver and without duplicates.
 ///
-/// When the caller stops waiting, the lookup continues on its thread, because a resolver call
-/// cannot be canceled. It does not use tokio's blocking threads, because the runtime waits for
-/// those when it shuts down.
-///
 /// # Errors
 /// The error of the resolver.
 pub(crate) async fn resolve(address: Address) -> io::Result<Vec<SocketAddr>> {
@@ -26,24 +22,36 @@ pub(crate) async fn resolve(address: Address) -> io::Result<Vec<SocketAddr>> {
         Host::Name(name) => name,
     };
 
+    let lookup = move || {
+        let mut targets: Vec<SocketAddr> = Vec::new();
+        for target in (&*name, port).to_socket_addrs()? {
+            if !targets.contains(&target) {
+                targets.push(target);
+            }
+        }
+        Ok(targets)
+    };
+    on_lookup_thread(lookup).await?
+}
+
+/// Runs a blocking part of a lookup.
+///
+/// When the caller stops waiting, the work continues on its thread, because a resolver call cannot be
+/// canceled. It does not use tokio's blocking threads, because the runtime waits for those when it shuts
+/// down.
+pub(crate) async fn on_lookup_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
     // The semaphore is never closed.
     let permit = LOOKUP_PERMITS.acquire().await.map_err(io::Error::other)?;
-    let (sender, found) = oneshot::channel();
-    let lookup = move || {
-        let found = (&*name, port).to_socket_addrs().map(|all| {
-            let mut targets: Vec<SocketAddr> = Vec::new();
-            for target in all {
-                if !targets.contains(&target) {
-                    targets.push(target);
-                }
-            }
-            targets
-        });
+    let (sender, done) = oneshot::channel();
+    let run = move || {
+        let result = work();
         drop(permit);
         // The caller may have stopped waiting.
-        let _ = sender.send(found);
+        let _ = sender.send(result);
     };
 
-    std::thread::Builder::new().name("partisan-lookup".into()).spawn(lookup)?;
-    found.await.map_err(io::Error::other)?
+    std::thread::Builder::new().name("partisan-lookup".into()).spawn(run)?;
+    done.await.map_err(io::Error::other)
 }
