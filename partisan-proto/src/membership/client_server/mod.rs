@@ -454,6 +454,7 @@ impl Strategy for ClientServer {
     }
 
     fn remove(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, nodes: &[NodeId]) {
+        self.full.remove_contacts(nodes);
         let known = |node: &NodeId| self.member(*node).is_some();
         let nodes: Vec<NodeId> = nodes.iter().copied().filter(known).collect();
         if self.role == Role::Client {

@@ -86,6 +86,12 @@ impl Full {
         out.push(Outcome::Changed);
     }
 
+    /// Stops treating removed nodes as contacts, which are dialed once a minute for good. A forgotten
+    /// member gets no tombstone that would end those dials.
+    pub(crate) fn remove_contacts(&mut self, nodes: &[NodeId]) {
+        nodes.iter().for_each(|node| self.forgotten.remove_contact(*node));
+    }
+
     /// Forgets members that have been down for too long, and dials a forgotten one.
     pub(super) fn forget_dead(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
         // A follower is not connected to all members, so it cannot tell which ones are down.

@@ -80,6 +80,10 @@ impl Forgotten {
         self.contacts.insert(node);
     }
 
+    pub(super) fn remove_contact(&mut self, node: NodeId) {
+        self.contacts.remove(&node);
+    }
+
     /// Drops the contacts that are neither forgotten nor accepted by `is_known`.
     pub(super) fn retain_contacts(&mut self, is_known: impl Fn(NodeId) -> bool) {
         self.contacts.retain(|node| is_known(*node) || self.members.contains_key(node));

@@ -467,6 +467,7 @@ impl Strategy for Full {
     }
 
     fn remove(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, nodes: &[NodeId]) {
+        self.remove_contacts(nodes);
         let mut removed = Vec::new();
         for node in nodes.iter().copied().filter(|node| *node != self.me) {
             // The session may belong to a later incarnation than the entry does.

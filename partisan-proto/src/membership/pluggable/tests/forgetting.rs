@@ -61,6 +61,22 @@ fn a_member_to_which_a_contact_has_led_is_dialed_once_a_minute_and_others_once_a
 }
 
 #[test]
+fn a_forgotten_contact_is_dialed_once_an_hour_after_its_removal() {
+    let config = PluggableConfig { forget_after: HOUR, removal_memory: HOUR, ..config() };
+    let mut machine = machine("m", 1, 10, config, None);
+    machine.start();
+    let a = member(&mut machine, "a", 2);
+    let contact = entry_of(&spec_at("contact", 3), 5, 4);
+    machine.receive(instance(&a, 1), delta(core::slice::from_ref(&contact)));
+    machine.change(Change::ContactReached { contact: ContactId(7), node: contact.node });
+    machine.pass(70 * HOUR);
+    assert_eq!(probes(&machine.pass(HOUR)).len(), 60);
+
+    machine.command(1, Command::Remove(contact.node));
+    assert_eq!(probes(&machine.pass(2 * HOUR)), [contact.node; 2]);
+}
+
+#[test]
 fn a_forgotten_member_listed_by_a_peer_is_dialed_but_not_restored() {
     let (mut machine, a, x) = with_forgotten();
     machine.now += Duration::from_secs(61);
