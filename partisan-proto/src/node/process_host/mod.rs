@@ -519,11 +519,12 @@ impl ProcessHost {
     fn step(&mut self, now: Instant, process: Serial, run: impl FnOnce(&mut Runner, Step<'_>)) {
         let Some(Process { runner, .. }) = self.processes.get_mut(&process) else { return };
         let mut filled = Vec::new();
+        let mut offer = |offer| self.mailboxes.offer(offer, &mut filled);
         let step = Step {
             now,
             serials: &mut || next_serial(&mut self.last_serial),
             effects: &mut self.effect_buffer,
-            mailboxes: Some(&mut |offer| self.mailboxes.offer(offer, &mut filled)),
+            mailboxes: Some(&mut offer),
             catch: &self.options.catch,
         };
         run(runner, step);

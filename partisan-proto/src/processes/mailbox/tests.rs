@@ -10,8 +10,9 @@ use crate::interface::Event;
 use crate::types::{Epoch, HandlerId, Incarnation, Instance, Instant, MessageId, NodeId};
 use crate::wire::{BatchBuilder, BroadcastMessage, Destination};
 
-const PLAIN: Arrival<'static> = Arrival::Plain(&Destination::Inbox);
-const INDIRECT: Arrival<'static> = Arrival::Indirect(&Destination::Inbox);
+static INBOX: Destination = Destination::Inbox;
+const PLAIN: Arrival<'static> = Arrival::Plain(&INBOX);
+const INDIRECT: Arrival<'static> = Arrival::Indirect(&INBOX);
 const TWO: Load = Load { messages: 2, bytes: 1000 };
 const HOLD: bool = true;
 const RESUME: bool = false;
