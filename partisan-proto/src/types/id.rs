@@ -449,7 +449,11 @@ impl fmt::Display for MessageId {
     }
 }
 
-/// The sequence number of a session between two nodes. It increases with each new session.
+/// The sequence number of a session between two nodes. It increases with each new session for as
+/// long as one of them remembers the other.
+///
+/// Under a partial view, nodes forget their former neighbors, so a later session can have the same
+/// epoch or a lower one. To tell sessions apart there, count the `NodeUp` notifications.
 ///
 /// When the epoch changes, per-session state is resynchronized or fails.
 #[derive(

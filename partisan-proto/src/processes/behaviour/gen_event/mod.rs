@@ -42,7 +42,8 @@
 //! - The newest handler receives an event first.
 //! - A handler that panics is removed. The other handlers are not affected.
 //! - A *supervised* handler has an owner process, which may be on any node. The handler is removed
-//!   when its owner exits, and the owner gets a [`HandlerExit`] when the handler is removed.
+//!   when its owner exits, and the owner gets a [`HandlerExit`] when the handler is removed. A
+//!   manager that is killed sends none, so an owner must also monitor the manager.
 
 mod engine;
 mod handlers;
@@ -161,7 +162,7 @@ impl From<&str> for HandlerId {
 }
 
 /// The plain message that the owner of a supervised handler gets when the handler is removed
-/// (`gen_event_EXIT`).
+/// (`gen_event_EXIT`). A manager that is killed sends none: monitor it to learn of that.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandlerExit {
     /// The handler.
