@@ -281,10 +281,7 @@ fn send_copies(node: &Node, lane: Lane, draft: &mut Draft) -> Vec<(ProcessId, [B
     };
 
     if draft.copy_len() >= MIN_SHARED_PAYLOAD {
-        let copies = draft.take_shared();
-        return copies
-            .filter(|(forwarder, copy)| !try_send(*forwarder, Payload::Parts(copy)))
-            .collect();
+        return draft.send_shared(|forwarder, copy| try_send(forwarder, Payload::Parts(copy)));
     }
     let unsent = draft.send(|forwarder, copy| try_send(forwarder, Payload::Record(copy)));
     unsent.into_iter().map(|(forwarder, copy)| (forwarder, [copy, Bytes::new()])).collect()
@@ -330,7 +327,8 @@ impl PublicationGuard<'_> {
         true
     }
 
-    /// Sends a blocked copy directly or by relay, or delays or skips it, as the server decides.
+    /// Sends a blocked copy directly or by relay, or delays, buffers or skips it, as the server
+    /// decides.
     async fn send_when_possible(
         &self,
         node: &Node,
@@ -347,10 +345,14 @@ impl PublicationGuard<'_> {
 
         let mut way = choose_way();
         let mut has_woken_server = false;
-        while way != CopyWay::PassedOver {
-            if way == CopyWay::Later {
-                if !std::mem::replace(&mut has_woken_server, true) {
+        loop {
+            if matches!(way, CopyWay::Later | CopyWay::PassedOver) {
+                let is_buffered = self.server.write().try_buffer(driver.clock(), &copy, &parts);
+                if way == CopyWay::Later && !std::mem::replace(&mut has_woken_server, true) {
                     wake_topic_server(node);
+                }
+                if is_buffered || way == CopyWay::PassedOver {
+                    return Ok(());
                 }
                 sleep(way.pause()).await;
                 way = choose_way();
@@ -382,7 +384,6 @@ impl PublicationGuard<'_> {
                 };
             }
         }
-        Ok(())
     }
 }
 

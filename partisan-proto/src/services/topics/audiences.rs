@@ -273,16 +273,16 @@ impl Audiences {
         &mut self,
         cx: &mut ActorContext<'_>,
         publication: &Publication,
-        mut way_to: impl FnMut(&Receiver) -> (CopyWay, bool),
+        mut way_to: impl FnMut(&Receiver, Stamp, Lane) -> (CopyWay, bool),
     ) {
         let Publication { topic, channel, event } = publication;
         let path = FeedPath { channel: *channel, is_direct: false };
         self.stamp(topic, &mut 0, path, |to, feed_index, lane| {
-            let (way, can_dial) = way_to(to);
+            // A skipped copy uses up its number too, so that the subscribers learn of the loss.
+            let stamp = to.feeds[feed_index].next_stamp();
+            let (way, can_dial) = way_to(to, stamp, lane);
             let forwarder = to.process();
             let feed = &mut to.feeds[feed_index];
-            // A skipped copy uses up its number too, so that the subscribers learn of the loss.
-            let stamp = feed.next_stamp();
 
             // The second window may still be queued when the session ends. Relaying it then would
             // flood the cluster with copies for a node that is probably dead.
@@ -440,12 +440,23 @@ fn ordering_key(topic: &TopicName) -> u64 {
 }
 
 /// Sends a watermark with relaying allowed, because it is not worth opening a session for.
-fn send_watermark(cx: &mut ActorContext<'_>, forwarder: ProcessId, lane: Lane, next: Stamp) {
+pub(super) fn send_watermark(
+    cx: &mut ActorContext<'_>,
+    forwarder: ProcessId,
+    lane: Lane,
+    next: Stamp,
+) {
     let relay = true;
     send(cx, forwarder, lane, relay, ForwarderMessage::Watermark(next).write());
 }
 
-fn send(cx: &mut ActorContext<'_>, forwarder: ProcessId, lane: Lane, relay: bool, payload: Bytes) {
+pub(super) fn send(
+    cx: &mut ActorContext<'_>,
+    forwarder: ProcessId,
+    lane: Lane,
+    relay: bool,
+    payload: Bytes,
+) {
     let Lane { channel, key } = lane;
     let destination = Destination::of(&forwarder.into());
     cx.send_with(Send { to: forwarder.node, channel, key, destination, relay, payload });

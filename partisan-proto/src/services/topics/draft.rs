@@ -31,6 +31,9 @@ pub struct Draft {
     bytes: Vec<u8>,
     /// The forwarders that get a copy, each with the sequence stamp of that copy.
     pub(super) copies: Vec<(ProcessId, Stamp)>,
+    /// The forwarders whose copies must not be sent at once, because they could overtake others.
+    /// They are sorted.
+    pub(super) delayed: Vec<ProcessId>,
     /// The table index of the last publication's topic, which saves the next lookup.
     pub(super) index: usize,
 }
@@ -46,6 +49,7 @@ impl Draft {
         message: &(impl Serialize + ?Sized),
     ) -> Result<(), TopicRefusal> {
         self.copies.clear();
+        self.delayed.clear();
         self.bytes.resize(record::HEAD, 0);
         self.bytes = topic.append(mem::take(&mut self.bytes), message)?;
         Ok(())
@@ -58,7 +62,7 @@ impl Draft {
     }
 
     /// Calls `try_send` with each forwarder and its copy. Returns the copies for which it returned
-    /// `false`. The driver may join copies for one forwarder into one message, by appending each to
+    /// `false`, and those that must wait. The driver may join copies for one forwarder into one message, by appending each to
     /// the one before it.
     #[inline]
     pub fn send(
@@ -70,7 +74,7 @@ impl Draft {
             if let Some((head, event)) = self.bytes.split_first_chunk_mut() {
                 *head = record::head(stamp, event.len());
             }
-            if !try_send(forwarder, &self.bytes) {
+            if self.delayed.binary_search(&forwarder).is_ok() || !try_send(forwarder, &self.bytes) {
                 unsent.push((forwarder, Bytes::copy_from_slice(&self.bytes)));
             }
         }
@@ -87,8 +91,20 @@ impl Draft {
         self.bytes.len()
     }
 
-    /// Takes the copies, in place of [`Draft::send`]. Each has two parts, and all of them share the
-    /// memory of the second one.
+    /// Like [`Draft::send`], but with the copies of [`Draft::take_shared`].
+    #[doc(hidden)]
+    pub fn send_shared(
+        &mut self,
+        mut try_send: impl FnMut(ProcessId, &[Bytes; 2]) -> bool,
+    ) -> Vec<(ProcessId, [Bytes; 2])> {
+        let delayed = mem::take(&mut self.delayed);
+        let copies = self.take_shared();
+        copies
+            .filter(|(to, copy)| delayed.binary_search(to).is_ok() || !try_send(*to, copy))
+            .collect()
+    }
+
+    /// Takes the copies. Each has two parts, and all of them share the memory of the second one.
     #[doc(hidden)]
     pub fn take_shared(&mut self) -> impl Iterator<Item = (ProcessId, [Bytes; 2])> {
         let mut event = into_payload(mem::take(&mut self.bytes));

@@ -180,6 +180,11 @@ impl Progress {
         self.flow.as_ref().is_some_and(|flow| flow.is_held)
     }
 
+    /// Whether the node has been heard since a copy last had to wait for it.
+    pub(super) fn has_replied(&self) -> bool {
+        !self.is_probing && !self.is_held() && self.disconnected_at.is_none()
+    }
+
     /// Whether the node may have died with its session. The group server declares a dead node
     /// within the timeout, so a node that outlasts it is alive and only needs a relay.
     fn may_be_dead(&self, now: Instant) -> bool {

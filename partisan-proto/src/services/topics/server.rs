@@ -5,6 +5,7 @@
 //! topics how many publications they should have got. A *gap* tells subscribers of a possible loss.
 
 mod broadcasting;
+mod buffering;
 mod links;
 mod publishing;
 
@@ -17,6 +18,7 @@ use self::publishing::Queue;
 use super::absent::Absent;
 use super::aggregation::Aggregation;
 use super::audiences::Audiences;
+use super::buffers::RelayBuffers;
 use super::dialing::{Dial, Dialing};
 use super::discovery::Discovery;
 use super::messages::{Epochs, Run, ServerMessage};
@@ -83,6 +85,7 @@ pub struct TopicServer {
     is_ready: bool,
     awaiting_ready: Vec<Caller<TopicReply>>,
     queue: Queue,
+    buffers: RelayBuffers,
     losses: Losses,
     /// The number of the slow timer, while it is set.
     tick: Option<u64>,
@@ -135,7 +138,7 @@ impl TopicServer {
             // A publication must not overtake the queued ones of its topic.
             TopicCall::Publish(publication)
                 if self.queue.waiting_for(&publication.topic) == 0
-                    && self.poll_receivers(cx, &publication.topic) =>
+                    && self.poll_receivers(cx, &publication) =>
             {
                 self.publish(cx, &publication);
                 return Ok(Some(TopicReply::Done));
@@ -362,6 +365,7 @@ impl TopicServer {
     fn after_input(&mut self, cx: &mut ActorContext<'_>) {
         self.dialing.note_addresses(cx);
         self.rtt = cx.rtt();
+        self.poll_buffers(cx);
         let Some(elapsed) = self.catch_up_since.map(|since| cx.now().since(since)) else { return };
 
         // A node is ready with its first session. It may still be dialing the rest of a full mesh, or
@@ -438,6 +442,7 @@ impl TopicServer {
                 || self.audiences.is_sweeping()
                 || self.restarts.has_checks()
                 || self.queue.needs_polling
+                || !self.buffers.is_empty()
                 || self.rounds.has_newcomers
                 || self.rounds.pending_receipt.is_some()
                 || self.aggregation.is_waiting()
@@ -521,6 +526,7 @@ impl GenServer for TopicServer {
 
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
         self.is_ready = false;
+        self.flush_buffers(cx);
         self.say_goodbye(cx);
         self.subscriptions.end_all(cx, &mut self.audiences);
     }

@@ -8,6 +8,7 @@ use alloc::vec;
 use super::TopicEvent::{Ended, Gap, Message, Missed};
 use super::absent::{Absence, Absent, Loss, MAX_ABSENT};
 use super::audiences::{Audiences, SWEEP_STEP};
+use super::buffers::RelayBuffers;
 use super::forwarder::{Forwarder, MAX_FEEDS, MAX_GONE};
 use super::interests::Interests;
 use super::messages::{
@@ -18,7 +19,7 @@ use super::progress::{Obstacle, Progress};
 use super::reorder::MAX_REORDER_BYTES;
 use super::subscriptions::Subscriptions;
 use super::*;
-use crate::interface::Signal;
+use crate::interface::{Lane, Signal};
 use crate::processes::behaviour::{Caller, ServerProcess, ServerRef};
 use crate::processes::description::Payload;
 use crate::processes::testing::{Bench, assert_golden, process};
@@ -386,6 +387,34 @@ fn a_publication_has_one_copy_for_each_forwarder_and_a_watermark_follows_a_pause
 }
 
 #[test]
+fn a_relay_buffer_is_bounded_and_later_copies_wait_for_the_confirmation_of_its_release() {
+    let server = process(2, 1);
+    let mut audiences = Audiences::default();
+    audiences.set(server, topic("t"), Some(Serial(5)));
+    let to = &audiences.receivers(&topic("t"))[0];
+    let (mut buffers, mut bench) = (RelayBuffers::default(), Bench::new());
+    let now = bench.context().now();
+
+    let mut count = 0;
+    while buffers.has_room(server, 100) {
+        let parts = [publication(stamp(1, count), &count), Bytes::new()];
+        buffers.push(now, to, Lane::default(), parts);
+        count += 1;
+    }
+    assert_eq!(count, 256);
+    assert!(!buffers.has_room(process(3, 1), 300 << 10));
+    assert!(buffers.could_overtake(now, server) && !buffers.could_overtake(now, process(3, 1)));
+
+    buffers.retain(now, |_, buffer| buffer.release(&mut bench.context()));
+    assert_eq!(watermarks(&mut bench), [stamp(1, 256)]);
+    buffers.on_confirmed(server, stamp(1, 255));
+    assert!(buffers.could_overtake(now, server));
+    assert!(!buffers.could_overtake(now + NODE_PATIENCE, server), "the confirmation may be lost");
+    buffers.on_confirmed(server, stamp(1, 256));
+    assert!(!buffers.could_overtake(now, server));
+}
+
+#[test]
 fn the_watermarks_of_many_topics_are_sent_in_steps() {
     let mut audiences = Audiences::default();
     let mut bench = Bench::new();
@@ -420,7 +449,7 @@ fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
     let mut fill = |audiences: &mut Audiences| {
         let mut sent = 0;
         while audiences.receivers(&t)[0].full_window().is_none() {
-            bench.step(|cx| audiences.publish(cx, &long, |_| (CopyWay::Direct, false)));
+            bench.step(|cx| audiences.publish(cx, &long, |_, _, _| (CopyWay::Direct, false)));
             sent += 1;
         }
         (sent, watermarks(&mut bench))

@@ -4,18 +4,22 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
+
+use super::buffering::can_buffer;
 use super::{TopicServer, links};
 use crate::interface::{Lane, Routes};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
 use crate::services::topics::audiences::Receiver;
+use crate::services::topics::buffers::RelayBuffers;
 use crate::services::topics::discovery::Discovery;
 use crate::services::topics::messages::Stamp;
 use crate::services::topics::peer::Peer;
 use crate::services::topics::progress::{Obstacle, POLL_INTERVAL, RELAY_TIMEOUT};
 use crate::services::topics::{
     CopyWay, Draft, MAX_WAITING_BYTES, Publication, TopicName, TopicRefusal, TopicReply,
-    WaitingCopy, WhenFull,
+    WaitingCopy, WhenFull, record,
 };
 use crate::types::ordered::OrderedMap;
 use crate::types::rtt::Rtt;
@@ -76,6 +80,9 @@ impl TopicServer {
         channel: ChannelId,
         draft: &mut Draft,
     ) -> Option<Lane> {
+        if !self.buffers.is_empty() {
+            self.delay_copies(topic, draft);
+        }
         self.is_ready.then(|| self.audiences.begin(topic, channel, draft))
     }
 
@@ -116,6 +123,10 @@ impl TopicServer {
         let no_load = |_| 0;
         let (way, watched_lane) = match routes.lane(node, lane.channel, lane.key, bytes, no_load) {
             Ok(lane) => {
+                // A session that has opened since copies were buffered is as good as a reply.
+                if self.buffers.has_copies(receiver.server) {
+                    peer.progress.on_heard();
+                }
                 // While the forwarder applies backpressure, other traffic on the lane is not
                 // progress.
                 let is_held = routes.is_held(node, &Destination::of(&forwarder.into()));
@@ -130,7 +141,7 @@ impl TopicServer {
                 let can_relay = when_full == Some(WhenFull::Miss)
                     && (routes.is_at_session_limit(node)
                         || peer.progress.check_slow_dial(now, rtt, since));
-                if !can_relay {
+                if !can_relay && !self.buffers.could_overtake(now, receiver.server) {
                     return CopyWay::Direct;
                 }
                 (peer.progress.relay(now, rtt, when_full), None)
@@ -146,6 +157,10 @@ impl TopicServer {
             }
             Err(_) => (peer.progress.relay(now, rtt, when_full), None),
         };
+
+        if way != CopyWay::PassedOver && self.buffers.could_overtake(now, receiver.server) {
+            return CopyWay::Later;
+        }
 
         let has_waited = now.since(since) >= POLL_INTERVAL;
         let obstacle = Obstacle { lane: watched_lane, unseen_bytes: 0, has_waited };
@@ -177,13 +192,15 @@ impl TopicServer {
             && self.audiences.receivers(copy.topic).iter().any(can_relay)
     }
 
-    /// Whether the server may send the next publication of a topic.
-    pub(super) fn poll_receivers(&mut self, cx: &ActorContext<'_>, topic: &TopicName) -> bool {
+    /// Whether the server may send a publication now.
+    pub(super) fn poll_receivers(&mut self, cx: &ActorContext<'_>, next: &Publication) -> bool {
         let mut can_publish = self.is_ready;
+        let length = record::HEAD + next.event.len();
         // Poll every node without an early exit, so that their stall timeouts run concurrently.
-        for receiver in self.audiences.receivers(topic) {
-            if way_to(cx.now(), self.rtt, &mut self.peers, &self.discovery, receiver)
-                == CopyWay::Later
+        for receiver in self.audiences.receivers(&next.topic) {
+            let Self { peers, discovery, buffers, .. } = self;
+            if way_to(cx.now(), self.rtt, peers, discovery, buffers, receiver) == CopyWay::Later
+                && !can_buffer(buffers, peers, receiver.server, length)
             {
                 can_publish = false;
                 self.queue.needs_polling |= self.peers.get(&receiver.server).is_some_and(|peer| {
@@ -200,8 +217,20 @@ impl TopicServer {
     /// checked [`TopicServer::poll_receivers`].
     pub(super) fn publish(&mut self, cx: &mut ActorContext<'_>, publication: &Publication) {
         let now = cx.now();
-        self.audiences.publish(cx, publication, |receiver| {
-            let way = way_to(now, self.rtt, &mut self.peers, &self.discovery, receiver);
+        let length = publication.event.len();
+        let mut shared_event = None;
+        self.audiences.publish(cx, publication, |receiver, stamp, lane| {
+            let Self { peers, discovery, buffers, .. } = self;
+            let way = way_to(now, self.rtt, peers, discovery, buffers, receiver);
+            if matches!(way, CopyWay::Later | CopyWay::PassedOver)
+                && can_buffer(buffers, peers, receiver.server, record::HEAD + length)
+            {
+                let head = Bytes::copy_from_slice(&record::head(stamp, length));
+                let event =
+                    shared_event.get_or_insert_with(|| Bytes::copy_from_slice(&publication.event));
+                buffers.push(now, receiver, lane, [head, event.clone()]);
+            }
+
             let Some(peer) = self.peers.get_mut(&receiver.server) else { return (way, false) };
             peer.progress.on_copy(way);
             (way, peer.progress.can_dial())
@@ -211,8 +240,7 @@ impl TopicServer {
     /// Sends the publications of a topic that wait, as far as there is room.
     fn publish_queued(&mut self, cx: &mut ActorContext<'_>, topic: &TopicName) {
         let Some(mut queue) = self.queue.by_topic.remove(topic) else { return };
-        while !queue.is_empty()
-            && self.poll_receivers(cx, topic)
+        while queue.front().is_some_and(|(next, _)| self.poll_receivers(cx, next))
             && let Some((publication, caller)) = queue.pop_front()
         {
             self.queue.count -= 1;
@@ -242,19 +270,23 @@ impl TopicServer {
         stamp: Stamp,
     ) {
         let version = self.subscriptions.interests.version;
-        self.peers
-            .range_mut(links::processes_of(from))
-            .for_each(|(_, peer)| peer.on_confirmed(version));
+        for (server, peer) in self.peers.range_mut(links::processes_of(from)) {
+            peer.on_confirmed(version);
+            self.buffers.on_confirmed(*server, stamp);
+        }
         self.audiences.on_confirmed(cx, from, topic, stamp);
         self.publish_queued(cx, topic);
     }
 
     /// Runs a step of the sweep that tells the forwarders of idle topics how many publications were
     /// sent. It skips disconnected nodes that seem dead, because relaying to them would flood the
-    /// cluster.
+    /// cluster, and nodes with buffered copies, which a watermark would report as lost.
     pub(super) fn sweep(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
         self.audiences.sweep(cx, |server| {
+            if self.buffers.has_copies(server) {
+                return false;
+            }
             let indirect =
                 self.peers.get_mut(&server).filter(|_| !self.discovery.is_connected(server.node));
             indirect.is_none_or(|peer| {
@@ -271,6 +303,7 @@ fn way_to(
     rtt: Rtt,
     peers: &mut OrderedMap<ProcessId, Peer>,
     discovery: &Discovery,
+    buffers: &RelayBuffers,
     receiver: &Receiver,
 ) -> CopyWay {
     let window = receiver.full_window();
@@ -279,8 +312,10 @@ fn way_to(
     };
 
     let when_full = policy(receiver, peer);
-    if !peer.progress.can_dial() && !discovery.is_connected(receiver.server.node) {
-        return peer.progress.relay(now, rtt, when_full);
+    let is_behind = buffers.has_copies(receiver.server);
+    if is_behind || (!peer.progress.can_dial() && !discovery.is_connected(receiver.server.node)) {
+        let way = peer.progress.relay(now, rtt, when_full);
+        return if is_behind && way == CopyWay::Relayed { CopyWay::Later } else { way };
     }
 
     let Some(unseen_bytes) = window else { return CopyWay::Direct };
