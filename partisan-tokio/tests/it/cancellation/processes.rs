@@ -19,6 +19,9 @@ use partisan_tokio::{
 use super::{SETTLE, at_each_moment, processes_of};
 use crate::support::{me, named, pass, signal, simulated_pair, soon, start_simulated, trapping};
 
+/// How long a [`Database`] takes to start, in virtual time.
+const STARTUP: Duration = Duration::from_millis(100);
+
 /// A server whose start takes a while, and may fail.
 #[derive(Debug)]
 struct Database {
@@ -38,7 +41,7 @@ impl AsyncServer for Database {
         &mut self,
         cx: &AsyncContext,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
-        cx.sleep(Duration::from_millis(100)).await;
+        cx.sleep(STARTUP).await;
         if self.is_broken { Err("broken".into()) } else { Ok(()) }
     }
 
