@@ -49,6 +49,8 @@ pub(super) struct Departure {
     is_final: bool,
     /// [`Command::Leave`] and the commands that must follow it.
     commands: Vec<(Ticket, Command)>,
+    /// The topic server, while it has publications that must be sent first.
+    pub(super) publisher: Option<Serial>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -69,7 +71,8 @@ impl Node {
 
 impl Departure {
     pub(super) fn fingerprint(&self, hasher: &mut StableHasher) {
-        let Self { phase, unconfirmed, asked, is_final, commands } = self;
+        let Self { phase, unconfirmed, asked, is_final, commands, publisher } = self;
+        publisher.iter().for_each(|server| server.hash(hasher));
         if phase.is_some() || *is_final {
             (phase, unconfirmed, asked, is_final).hash(hasher);
             commands.iter().for_each(|(ticket, _)| ticket.hash(hasher));
@@ -132,13 +135,27 @@ impl Parts<'_> {
     }
 
     pub(super) fn on_confirmation(&mut self, cx: &mut Context<'_>, timer: TimerId) {
-        let parts = self.optional.get_or_create(cx);
-        if parts.processes.is_alive(timer.owner) {
+        self.fire_at_once(cx, timer);
+        self.optional.get_or_create(cx).departure.unconfirmed.remove(&timer.owner);
+        self.continue_departure(cx);
+    }
+
+    pub(super) fn on_unsent_report(
+        &mut self,
+        cx: &mut Context<'_>,
+        timer: TimerId,
+        has_unsent: bool,
+    ) {
+        self.fire_at_once(cx, timer);
+        self.optional.get_or_create(cx).departure.publisher = has_unsent.then_some(timer.owner);
+    }
+
+    /// Ends a timer that stands for a message to the node.
+    fn fire_at_once(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+        if self.optional.get_or_create(cx).processes.is_alive(timer.owner) {
             let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
             cx.act(Action::Signal { process: timer.owner, signal });
         }
-        parts.departure.unconfirmed.remove(&timer.owner);
-        self.continue_departure(cx);
     }
 
     /// Advances the handover to its next phase if the current one is complete.
@@ -195,9 +212,9 @@ impl Parts<'_> {
     /// Completes the handover in progress, and runs the commands that were waiting for it.
     pub(super) fn finish_departure(&mut self, cx: &mut Context<'_>) {
         let Some(parts) = self.optional.get_mut() else { return };
-        let is_final = parts.departure.is_final;
-        let Departure { commands, .. } =
-            mem::replace(&mut parts.departure, Departure { is_final, ..Departure::default() });
+        let Departure { is_final, publisher, .. } = parts.departure;
+        let idle = Departure { is_final, publisher, ..Departure::default() };
+        let Departure { commands, .. } = mem::replace(&mut parts.departure, idle);
         cx.timers.cancel(Timer::HandOver);
 
         let has_left = !commands.is_empty();

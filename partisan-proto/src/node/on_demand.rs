@@ -76,8 +76,9 @@ enum Entry {
 }
 
 impl Node {
-    /// Whether the application's casts wait for a session that is being opened. A graceful
-    /// shutdown counts them as work in flight, because their senders have not waited for the dial.
+    /// Whether the application's casts wait for a session that is being opened, or its publications
+    /// for the reply of a relayed node. A graceful shutdown counts them as work in flight, because
+    /// their senders have not waited.
     #[doc(hidden)]
     #[must_use]
     pub fn has_waiting_casts(&self) -> bool {
@@ -195,6 +196,7 @@ impl Optional {
         let Some(parts) = self.get() else { return false };
         let mut queues = parts.waiting.queues.iter();
         queues.any(|(node, (queue, _))| routes.awaits_session(*node) && queue.iter().any(is_cast))
+            || parts.departure.publisher.is_some_and(|server| parts.processes.is_alive(server))
     }
 
     /// Whether anything is waiting for a session on demand or a lane, or a call frame or a monotonic

@@ -614,6 +614,11 @@ impl Parts<'_> {
                 self.on_confirmation(cx, TimerId { owner: process, number });
             }
             ProcessAct::SendAfter { number, ref target, ref payload, .. }
+                if Notice::is_unsent_report(target, cx.me.instance.node) =>
+            {
+                self.on_unsent_report(cx, TimerId { owner: process, number }, !payload.is_empty());
+            }
+            ProcessAct::SendAfter { number, ref target, ref payload, .. }
                 if is_death_report(target, cx.me.instance.node) =>
             {
                 self.on_death_report(cx, TimerId { owner: process, number }, payload);

@@ -208,7 +208,9 @@ impl<T> Topic<T> {
     ///
     /// This waits under backpressure from the connections, and from subscribers that chose
     /// [`WhenFull::Wait`]. A node without such a subscriber is skipped after 0.7 s without
-    /// progress, or up to a second later if only relays can reach it.
+    /// progress, or up to a second later if only relays can reach it. For such a node, a message
+    /// may wait in a [buffer](partisan_proto::processes::topics#slow-and-dead-nodes) after this has
+    /// returned.
     ///
     /// A node that has just started to use topics, or has been isolated, first fetches the
     /// subscriptions of the connected nodes. It waits at most 3 s for that, and 0.7 s for a node

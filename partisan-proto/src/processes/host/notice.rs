@@ -1,7 +1,8 @@
 //! The notices that a node sends to library servers during a handover, and their confirmations.
 //!
 //! A notice is a message from the node to a local process. A confirmation is encoded as a timer for
-//! a reserved name, because every driver passes timers to the node in FIFO order.
+//! a reserved name, because every driver passes timers to the node in FIFO order. The topic server
+//! reports in the same way whether it has publications that a leave or a shutdown must wait for.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,8 @@ use crate::wire::{Destination, ProcessAt};
 const MARK: Mark = Mark::new(*b"hn");
 /// The reserved name to which confirmations are addressed.
 const CONFIRMATIONS: &str = "partisan.handed-over";
+/// The reserved name to which the topic server reports. An empty payload withdraws the report.
+const UNSENT: &str = "partisan.unsent";
 
 /// One step of a hand-over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -49,6 +52,22 @@ impl Notice {
 
     /// Whether a timer for this target is a confirmation to the node `me`.
     pub(crate) fn is_confirmation(target: &Target, me: NodeId) -> bool {
-        matches!(target, Target::Name(node, name) if *node == me && name.as_str() == CONFIRMATIONS)
+        is_named(target, me, CONFIRMATIONS)
     }
+
+    /// Tells the node whether this server has publications that must be sent before a goodbye.
+    pub(crate) fn report_unsent(cx: &mut ActorContext<'_>, has_unsent: bool) {
+        let name = ProcessName::new(UNSENT).expect("the constant name is valid");
+        let payload = Bytes::from_static(if has_unsent { &[1] } else { &[] });
+        cx.send_after(Duration::ZERO, (cx.me().node, name), payload);
+    }
+
+    /// Whether a timer for this target is such a report to the node `me`.
+    pub(crate) fn is_unsent_report(target: &Target, me: NodeId) -> bool {
+        is_named(target, me, UNSENT)
+    }
+}
+
+fn is_named(target: &Target, me: NodeId, expected: &str) -> bool {
+    matches!(target, Target::Name(node, name) if *node == me && name.as_str() == expected)
 }

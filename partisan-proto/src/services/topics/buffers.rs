@@ -1,11 +1,12 @@
-//! The copies that wait for the reply of a node that only relays can reach.
+//! The copies that wait for the late reply of a node that only relays can reach.
 //!
 //! A relay floods the cluster with each copy for a dead node, so a burst waits until the node has
-//! [replied](super::progress). The first copies wait here, so that their publisher can go on, and so
-//! that they outlast a short pause of that node.
+//! [replied](super::progress). If the reply is late, the next copies wait here, so that their
+//! publisher can go on, and so that they outlast a short pause of that node.
 //!
 //! The server sends them when the reply arrives. They may then wait in its output queue, where a
-//! driver's later copies could overtake them. So those wait until the forwarders have confirmed them.
+//! driver's later copies or a goodbye could overtake them. So those wait until the forwarders have
+//! confirmed them.
 
 use alloc::collections::VecDeque;
 
@@ -13,7 +14,7 @@ use bytes::Bytes;
 
 use super::audiences::{Receiver, send, send_watermark};
 use super::messages::Stamp;
-use super::progress::NODE_PATIENCE;
+use super::progress::{BYTES_PER_POLL, NODE_PATIENCE, POLL_INTERVAL};
 use super::{WhenFull, record};
 use crate::interface::Lane;
 use crate::processes::ActorContext;
@@ -28,21 +29,19 @@ const MAX_BYTES: usize = 256 << 10;
 /// How long a copy is kept at least.
 const RETENTION: Duration = Duration::from_secs(5);
 
-/// The buffer of each topic server that has one.
+/// The buffered copies of a topic server, by the server that they are for.
 #[derive(Debug, Default)]
-pub(super) struct RelayBuffers(OrderedMap<ProcessId, RelayBuffer>);
+pub(super) struct RelayBuffers {
+    by_server: OrderedMap<ProcessId, Buffer>,
+    released: Released,
+    /// Whether the node knows that a leave or a shutdown must wait. No buffer is begun before that.
+    pub(super) is_reported: bool,
+}
 
-/// The copies for one node, in the order of their publications.
 #[derive(Debug, Default)]
-pub(super) struct RelayBuffer {
+struct Buffer {
     copies: VecDeque<BufferedCopy>,
     bytes: usize,
-    /// Whether a copy was for a subscriber with [`WhenFull::Wait`].
-    has_waiting_subscriber: bool,
-    /// The watermark that follows the sent copies of each of a driver's feeds, until it is confirmed.
-    unconfirmed: OrderedMap<u64, u64>,
-    /// When later copies stop waiting for those confirmations, which may be lost.
-    confirm_by: Instant,
 }
 
 /// One node's copy of a publication.
@@ -55,109 +54,126 @@ struct BufferedCopy {
     since: Instant,
 }
 
+/// The copies that have left the buffers, and are not confirmed. They share one uplink, so any
+/// confirmation shows that all of them make progress.
+#[derive(Debug, Default)]
+struct Released {
+    /// The watermark that follows them, by server and feed.
+    watermarks: OrderedMap<(ProcessId, u64), u64>,
+    /// How long they may make no progress, before their confirmations count as lost.
+    timeout: Duration,
+    progress_at: Instant,
+}
+
 impl RelayBuffers {
+    /// Whether no copy is buffered or awaits its confirmation.
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_server.is_empty() && !self.has_unconfirmed()
     }
 
-    pub(super) fn contains(&self, server: ProcessId) -> bool {
-        self.0.contains_key(&server)
+    pub(super) fn has_unconfirmed(&self) -> bool {
+        !self.released.watermarks.is_empty()
     }
 
     pub(super) fn has_copies(&self, server: ProcessId) -> bool {
-        self.0.get(&server).is_some_and(|buffer| !buffer.copies.is_empty())
+        self.by_server.contains_key(&server)
     }
 
-    /// Whether a copy of this length fits into the buffer of a server.
-    pub(super) fn has_room(&self, server: ProcessId, length: usize) -> bool {
-        let (count, bytes) = self.0.get(&server).map_or((0, 0), |it| (it.copies.len(), it.bytes));
-        count < MAX_COPIES && bytes + length <= MAX_BYTES
+    /// Whether a copy for a server is buffered or awaits its confirmation.
+    pub(super) fn contains(&self, server: ProcessId) -> bool {
+        self.has_copies(server) || self.released.contains(server)
     }
 
-    /// Whether a copy that a driver sends now could overtake an earlier one. The answer depends on
-    /// the time alone in the end, so that a suspended server blocks no publisher for good.
+    /// Whether a copy that a driver sends now could overtake an earlier one. Time alone ends that,
+    /// so that a suspended server blocks no publisher for good.
     pub(super) fn could_overtake(&self, now: Instant, server: ProcessId) -> bool {
-        self.0.get(&server).is_some_and(|buffer| {
-            buffer.copies.back().is_some_and(|copy| !copy.is_old(now))
-                || buffer.awaits_confirmation(now)
-        })
+        let newest = self.by_server.get(&server).and_then(|buffer| buffer.copies.back());
+        newest.is_some_and(|copy| !copy.is_old(now))
+            || (self.released.contains(server) && !self.released.is_overdue(now))
     }
 
-    /// Buffers the copy for a forwarder. The caller has checked that there is room.
+    /// Whether a copy of this length can be buffered. A subscriber that applies backpressure needs
+    /// no buffer, because publishers wait for it for just as long.
+    pub(super) fn accepts(&self, to: &Receiver, length: usize, is_reply_late: bool) -> bool {
+        to.when_full == WhenFull::Miss
+            && match self.by_server.get(&to.server) {
+                Some(it) => it.copies.len() < MAX_COPIES && it.bytes + length <= MAX_BYTES,
+                None => is_reply_late && self.is_reported && length <= MAX_BYTES,
+            }
+    }
+
+    /// Buffers a copy that [`RelayBuffers::accepts`] has accepted.
     pub(super) fn push(&mut self, now: Instant, to: &Receiver, lane: Lane, parts: [Bytes; 2]) {
         let copy = BufferedCopy { forwarder: to.process(), lane, parts, since: now };
-        let buffer = self.0.entry(to.server).or_default();
+        let buffer = self.by_server.entry(to.server).or_default();
         buffer.bytes += copy.len();
-        buffer.has_waiting_subscriber |= to.when_full == WhenFull::Wait;
         buffer.copies.push_back(copy);
     }
 
-    /// Handles a forwarder's confirmation that a feed has reached `stamp`.
-    pub(super) fn on_confirmed(&mut self, server: ProcessId, stamp: Stamp) {
-        if let Some(RelayBuffer { unconfirmed, .. }) = self.0.get_mut(&server)
-            && unconfirmed.get(&stamp.feed).is_some_and(|number| *number <= stamp.number)
-        {
-            unconfirmed.remove(&stamp.feed);
+    /// Sends the copies for a server, and a watermark behind those of each feed.
+    pub(super) fn release(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
+        let Some(Buffer { copies, bytes }) = self.by_server.remove(&server) else { return };
+        let released = &mut self.released;
+        if released.watermarks.is_empty() {
+            released.timeout = cx.rtt().scale(NODE_PATIENCE);
         }
-    }
-
-    /// Calls `keep` with each buffer. Removes those that it rejects, and those that are done.
-    pub(super) fn retain(
-        &mut self,
-        now: Instant,
-        mut keep: impl FnMut(ProcessId, &mut RelayBuffer) -> bool,
-    ) {
-        self.0.retain(|server, buffer| {
-            keep(*server, buffer) && (!buffer.copies.is_empty() || buffer.awaits_confirmation(now))
-        });
-    }
-}
-
-impl RelayBuffer {
-    /// Sends all copies. Returns whether there were any.
-    pub(super) fn release(&mut self, cx: &mut ActorContext<'_>) -> bool {
-        if self.copies.is_empty() {
-            return false;
-        }
+        released.timeout += POLL_INTERVAL * bytes.div_ceil(BYTES_PER_POLL) as u32;
+        released.progress_at = cx.now();
 
         let mut watermarks = OrderedMap::new();
-        for BufferedCopy { forwarder, lane, parts, .. } in self.copies.drain(..) {
+        for BufferedCopy { forwarder, lane, parts, .. } in copies {
             let payload = Bytes::from(parts.concat());
-            if let Some((stamp, _)) = record::take(&mut &payload[..])
-                && stamp.path.is_direct
-            {
+            if let Some((stamp, _)) = record::take(&mut &payload[..]) {
                 let next = Stamp { number: stamp.number + 1, ..stamp };
                 watermarks.insert(stamp.feed, (forwarder, lane, next));
             }
             let relay = true;
             send(cx, forwarder, lane, relay, payload);
         }
-        self.bytes = 0;
-
         for (forwarder, lane, next) in watermarks.values().copied() {
             send_watermark(cx, forwarder, lane, next);
-            self.unconfirmed.insert(next.feed, next.number);
-        }
-        self.confirm_by = cx.now() + cx.rtt().scale(NODE_PATIENCE);
-        true
-    }
-
-    /// Drops the copies that are older than [`RETENTION`]. Their subscribers learn of the loss from
-    /// the sequence numbers.
-    pub(super) fn drop_old(&mut self, now: Instant) {
-        while self.copies.front().is_some_and(|copy| copy.is_old(now)) {
-            self.bytes -= self.copies.pop_front().map_or(0, |copy| copy.len());
+            released.watermarks.insert((server, next.feed), next.number);
         }
     }
 
-    /// The overflow policy that decides how long the node may be silent.
-    pub(super) fn when_full(&self) -> Option<WhenFull> {
-        self.has_waiting_subscriber.then_some(WhenFull::Wait)
+    /// Handles a forwarder's confirmation that a feed has reached `stamp`.
+    pub(super) fn on_confirmed(&mut self, now: Instant, server: ProcessId, stamp: Stamp) {
+        let Released { watermarks, progress_at, .. } = &mut self.released;
+        let Some(&watermark) = watermarks.get(&(server, stamp.feed)) else { return };
+        *progress_at = now;
+        if stamp.number >= watermark {
+            watermarks.remove(&(server, stamp.feed));
+        }
     }
 
-    fn awaits_confirmation(&self, now: Instant) -> bool {
-        !self.unconfirmed.is_empty() && now < self.confirm_by
+    /// Drops the copies for a server that are older than [`RETENTION`]. Their subscribers learn of
+    /// the loss from the sequence numbers.
+    pub(super) fn drop_old(&mut self, now: Instant, server: ProcessId) {
+        let Some(buffer) = self.by_server.get_mut(&server) else { return };
+        while buffer.copies.front().is_some_and(|copy| copy.is_old(now)) {
+            buffer.bytes -= buffer.copies.pop_front().map_or(0, |copy| copy.len());
+        }
+        if buffer.copies.is_empty() {
+            self.by_server.remove(&server);
+        }
+    }
+
+    /// Forgets the servers that are gone, and the confirmations that are lost.
+    pub(super) fn prune(&mut self, now: Instant, is_present: impl Fn(ProcessId) -> bool) {
+        let is_overdue = self.released.is_overdue(now);
+        self.by_server.retain(|server, _| is_present(*server));
+        self.released.watermarks.retain(|(server, _), _| is_present(*server) && !is_overdue);
+    }
+}
+
+impl Released {
+    fn contains(&self, server: ProcessId) -> bool {
+        self.watermarks.range((server, 0)..=(server, u64::MAX)).next().is_some()
+    }
+
+    fn is_overdue(&self, now: Instant) -> bool {
+        now.since(self.progress_at) >= self.timeout
     }
 }
 

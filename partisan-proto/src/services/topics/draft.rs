@@ -62,8 +62,8 @@ impl Draft {
     }
 
     /// Calls `try_send` with each forwarder and its copy. Returns the copies for which it returned
-    /// `false`, and those that must wait. The driver may join copies for one forwarder into one message, by appending each to
-    /// the one before it.
+    /// `false`, and those that must wait. The driver may join copies for one forwarder into one
+    /// message, by appending each to the one before it.
     #[inline]
     pub fn send(
         &mut self,

@@ -153,11 +153,11 @@
 //! | It makes no progress for 0.7 s. | Publishers skip it until it makes progress. | Publishers wait until its session ends. |
 //! | It is disconnected, or cannot be dialed. | Publishers wait up to 300 ms for a relayed reply, then skip it. If the overlay has dropped the session, they relay after that wait, and skip it after 0.7 s of silence. | Publishers wait up to 5 s. |
 //! | It is reached by relay, and is silent for 0.7 s. | Publishers skip it until it replies. | Publishers wait up to 5 s. |
-//! | It is reached by relay, and copies begin to flow after a pause. | Publishers relay four to eight copies, and buffer further ones until it replies. If the buffer is full, they wait, and skip the node after 0.7 to 1.7 s. | With a full buffer, publishers wait up to 6 s. |
+//! | It is reached by relay, and copies begin to flow after a pause. | Publishers relay four to eight copies, and then wait for its reply. After 0.3 s they buffer further copies. If the buffer is full they wait again, and skip the node after 0.7 to 1.7 s. | Publishers wait up to 6 s. |
 //!
-//! The buffer for a node holds 256 copies or 256 KiB. A copy that has waited there for 5 s counts as
-//! missed, once publishers skip that node. A topic server that stops relays its buffered copies
-//! without a reply, unless publishers already skip their node.
+//! The buffer for a node holds 256 copies or 256 KiB. A copy counts as missed once it has been there
+//! for 5 s and publishers skip that node. A leave or a graceful shutdown waits for the buffer until
+//! publishers skip the node, within the process grace period.
 //!
 //! Actors and endpoints publish through their node's topic server, which judges progress only by
 //! acknowledgments. It may therefore skip a healthy node whose lane is congested with other

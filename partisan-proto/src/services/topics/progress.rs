@@ -25,7 +25,7 @@ pub const NODE_PATIENCE: Duration = Duration::from_millis(700);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Forwarders confirm only complete publications, so a large one would look like a stall. The stall
 /// timeout grows by one poll for every this many bytes.
-const BYTES_PER_POLL: usize = 32 << 10;
+pub(super) const BYTES_PER_POLL: usize = 32 << 10;
 /// How long to wait for a relayed message: the reply of a disconnected node, or a publication that
 /// was overtaken. A copy waits just as long for a dial.
 pub(super) const RELAY_TIMEOUT: Duration = Duration::from_millis(300);
@@ -71,8 +71,8 @@ struct Flow {
     relayed: u32,
     /// Whether the node has been heard since the flow began.
     is_proven: bool,
-    /// Whether further copies wait for that.
-    is_held: bool,
+    /// Since when further copies wait for that.
+    held_at: Option<Instant>,
     /// Whether the server's slow timer has fired since then. Only from there does silence count against the node,
     /// which may be alive and have a short stall.
     is_timed: bool,
@@ -116,7 +116,7 @@ impl Progress {
         self.disconnected_at = None;
         if let Some(flow) = &mut self.flow {
             flow.is_proven = true;
-            flow.is_held = false;
+            flow.held_at = None;
         }
     }
 
@@ -161,7 +161,7 @@ impl Progress {
     /// Whether a flow is held, and has no timeout yet. After the end of a session, the first copy begins it.
     fn awaits_tick(&self) -> bool {
         self.disconnected_at.is_none()
-            && self.flow.as_ref().is_some_and(|flow| flow.is_held && !flow.is_timed)
+            && self.flow.as_ref().is_some_and(|flow| flow.held_at.is_some() && !flow.is_timed)
     }
 
     pub(super) const fn is_probing(&self) -> bool {
@@ -177,7 +177,13 @@ impl Progress {
     }
 
     pub(super) fn is_held(&self) -> bool {
-        self.flow.as_ref().is_some_and(|flow| flow.is_held)
+        self.flow.as_ref().is_some_and(|flow| flow.held_at.is_some())
+    }
+
+    /// Whether copies have waited longer for the node's reply than a healthy node needs.
+    pub(super) fn is_reply_late(&self, now: Instant, rtt: Rtt) -> bool {
+        let held_at = self.flow.as_ref().and_then(|flow| flow.held_at);
+        held_at.is_some_and(|at| now.since(at) >= rtt.scale(RELAY_TIMEOUT))
     }
 
     /// Whether the node has been heard since a copy last had to wait for it.
@@ -235,7 +241,9 @@ impl Progress {
         } else {
             RELAYS_PER_PROBE
         };
-        flow.is_held |= flow.relayed >= limit;
+        if flow.relayed >= limit {
+            flow.held_at.get_or_insert(now);
+        }
         // The timers of a suspended server do not fire, so nothing would end the wait.
         let is_stuck = self.awaits_tick() && age >= BACKPRESSURE_TIMEOUT;
         if self.is_held() && !is_stuck { CopyWay::Later } else { CopyWay::Relayed }
@@ -310,7 +318,7 @@ impl Flow {
             last_at: now,
             relayed: 0,
             is_proven: false,
-            is_held: false,
+            held_at: None,
             is_timed: false,
         }
     }

@@ -526,7 +526,6 @@ impl GenServer for TopicServer {
 
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
         self.is_ready = false;
-        self.flush_buffers(cx);
         self.say_goodbye(cx);
         self.subscriptions.end_all(cx, &mut self.audiences);
     }

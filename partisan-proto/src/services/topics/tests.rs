@@ -393,25 +393,30 @@ fn a_relay_buffer_is_bounded_and_later_copies_wait_for_the_confirmation_of_its_r
     audiences.set(server, topic("t"), Some(Serial(5)));
     let to = &audiences.receivers(&topic("t"))[0];
     let (mut buffers, mut bench) = (RelayBuffers::default(), Bench::new());
-    let now = bench.context().now();
+    let now = Instant::ZERO;
+
+    assert!(!buffers.accepts(to, 100, true), "a shutdown would not wait");
+    buffers.is_reported = true;
+    assert!(!buffers.accepts(to, 100, false) && !buffers.accepts(to, 300 << 10, true));
 
     let mut count = 0;
-    while buffers.has_room(server, 100) {
+    while buffers.accepts(to, 100, true) {
         let parts = [publication(stamp(1, count), &count), Bytes::new()];
         buffers.push(now, to, Lane::default(), parts);
         count += 1;
     }
     assert_eq!(count, 256);
-    assert!(!buffers.has_room(process(3, 1), 300 << 10));
     assert!(buffers.could_overtake(now, server) && !buffers.could_overtake(now, process(3, 1)));
 
-    buffers.retain(now, |_, buffer| buffer.release(&mut bench.context()));
+    bench.step(|cx| buffers.release(cx, server));
     assert_eq!(watermarks(&mut bench), [stamp(1, 256)]);
-    buffers.on_confirmed(server, stamp(1, 255));
+    let later = now + Duration::from_secs(1);
     assert!(buffers.could_overtake(now, server));
-    assert!(!buffers.could_overtake(now + NODE_PATIENCE, server), "the confirmation may be lost");
-    buffers.on_confirmed(server, stamp(1, 256));
-    assert!(!buffers.could_overtake(now, server));
+    assert!(!buffers.could_overtake(later, server), "the confirmation may be lost");
+    buffers.on_confirmed(later, server, stamp(1, 255));
+    assert!(buffers.could_overtake(later, server), "progress extends the wait");
+    buffers.on_confirmed(later, server, stamp(1, 256));
+    assert!(buffers.is_empty());
 }
 
 #[test]

@@ -363,6 +363,9 @@ impl Process {
     /// link to the destination. Links cover only the default channel. A graceful shutdown waits up to a
     /// second for the queued messages.
     ///
+    /// A dead member can cause such a wait too. So in a `terminate`, save first, or send with a
+    /// deadline.
+    ///
     /// # Cancel safety
     /// If the future is dropped, the message is not sent, except as described above and for
     /// [`Node::send`].

@@ -151,7 +151,7 @@ fn a_paused_subscriber_gets_a_whole_burst_and_delays_no_publisher() {
 
         let began = Instant::now();
         publish(cluster.node(0), 0..100, is_direct).await?;
-        assert!(began.elapsed() < ms(100), "{:?}", began.elapsed());
+        assert!(began.elapsed() < ms(400), "{:?}", began.elapsed());
         // By now, publishers would skip the node, and a watermark would be due.
         pass(2 * SECOND).await;
         publish(cluster.node(0), 100..200, is_direct).await?;
@@ -181,38 +181,56 @@ fn a_burst_of_ten_buffers_arrives_whole_unless_the_pause_is_long() {
 }
 
 #[test]
-fn a_shutdown_right_after_a_burst_loses_none_of_it() {
-    for paused in [ms(1), ms(500)] {
+fn a_shutdown_or_a_leave_right_after_a_burst_loses_none_of_it() {
+    for (paused, is_leave) in [(ms(1), false), (ms(600), false), (ms(600), true)] {
         sweep_both_ways(async |simulation, is_direct| {
             let (cluster, mut subscriber) = start_idle(&simulation).await?;
             pause(&simulation, subscriber.id().node, paused);
 
             publish(cluster.node(0), 0..BUFFER, is_direct).await?;
-            cluster.node(0).shutdown().await;
+            if is_leave {
+                cluster.node(0).leave().await?;
+            } else {
+                cluster.node(0).shutdown().await;
+            }
 
             for number in 0..BUFFER {
                 assert_eq!(subscriber.recv().await, Some(TopicEvent::Message(number)));
             }
-            // Without the goodbye, there would be a gap.
-            assert!(timeout(10 * SECOND, subscriber.recv()).await.is_err());
+            // Without the goodbye of a shutdown, there would be a gap.
+            assert!(is_leave || timeout(10 * SECOND, subscriber.recv()).await.is_err());
             Ok(())
         });
     }
 }
 
 #[test]
-fn the_buffer_for_a_dead_subscriber_floods_no_overlay_at_a_later_shutdown() {
+fn a_shutdown_waits_briefly_for_a_dead_subscriber_and_drops_its_buffer() {
     sweep_both_ways(async |simulation, is_direct| {
         let (cluster, subscriber) = start_idle(&simulation).await?;
         simulation.network().kill(subscriber.id().node);
+        let began = Instant::now();
         publish(cluster.node(0), 0..BUFFER, is_direct).await?;
-        pass(2 * SECOND).await;
 
         let bytes = count_bytes(simulation.network());
         cluster.node(0).shutdown().await;
+        assert!(began.elapsed() < 2 * SECOND, "{:?}", began.elapsed());
         pass(SECOND / 2).await;
         // Each relayed copy has more than a hundred bytes, and a flood reaches every node.
         assert!(bytes.load(Relaxed) < 100 * BUFFER * NODES / 2, "{bytes:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn later_publications_do_not_overtake_buffered_ones_on_a_slow_uplink() {
+    Sweep::new(0..tier::pick(1, 10)).once().run(async |simulation: Simulation| -> Outcome {
+        let (cluster, mut subscriber) = start_idle(&simulation).await?;
+        simulation.network().limit_uplink(cluster.node(0).id(), Some(20_000));
+        pause(&simulation, subscriber.id().node, ms(500));
+
+        publish(cluster.node(0), 0..BUFFER + 20, true).await?;
+        assert_eq!(count_received(&mut subscriber, BUFFER + 20).await, BUFFER + 20);
         Ok(())
     });
 }

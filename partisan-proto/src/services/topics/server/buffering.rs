@@ -1,26 +1,27 @@
 //! When copies enter and leave the [relay buffers](crate::services::topics::buffers).
 
+use core::mem;
+
 use bytes::Bytes;
 
 use super::TopicServer;
 use crate::processes::ActorContext;
+use crate::processes::host::Notice;
 use crate::services::topics::audiences::Receiver;
-use crate::services::topics::buffers::RelayBuffers;
 use crate::services::topics::peer::Peer;
-use crate::services::topics::{CopyWay, Draft, TopicName, WaitingCopy};
-use crate::types::ordered::OrderedMap;
-use crate::types::{Instant, ProcessId};
+use crate::services::topics::{CopyWay, Draft, TopicName, WaitingCopy, WhenFull};
+use crate::types::Instant;
 
 impl TopicServer {
     /// Takes over a copy that [`TopicServer::way_of`] has delayed or skipped, if it waits for the
-    /// reply of a relayed node and there is room. Returns whether it has. `parts` are the copy.
+    /// late reply of a relayed node and there is room. Returns whether it has. `parts` are the copy.
     #[doc(hidden)]
     pub fn try_buffer(&mut self, now: Instant, copy: &WaitingCopy<'_>, parts: &[Bytes; 2]) -> bool {
         let length = parts.iter().map(Bytes::len).sum();
         let mut receivers = self.audiences.receivers(copy.topic).iter();
         let receiver = receivers
             .find(|it| it.process() == copy.forwarder)
-            .filter(|it| can_buffer(&self.buffers, &self.peers, it.server, length));
+            .filter(|it| self.can_buffer(now, it, length));
         receiver.map(|to| self.buffers.push(now, to, copy.lane, parts.clone())).is_some()
     }
 
@@ -33,48 +34,40 @@ impl TopicServer {
         draft.delayed.sort_unstable();
     }
 
+    /// Whether a copy of this length can wait in a buffer, if it cannot be sent.
+    pub(super) fn can_buffer(&self, now: Instant, to: &Receiver, length: usize) -> bool {
+        let peer = self.peers.get(&to.server);
+        let is_late = peer.is_some_and(|peer| peer.progress.is_reply_late(now, self.rtt));
+        self.buffers.accepts(to, length, is_late)
+    }
+
     /// Sends the copies for the nodes that have replied, and drops the old ones for silent nodes.
+    /// Makes a leave or a shutdown wait for as long as publishers would wait without a buffer.
     pub(super) fn poll_buffers(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
+        self.buffers.prune(now, |server| self.peers.contains_key(&server));
+
         let mut has_released = false;
-        self.buffers.retain(now, |server, buffer| {
-            let Some(Peer { progress, .. }) = self.peers.get_mut(&server) else { return false };
-            if progress.has_replied() || self.discovery.is_connected(server.node) {
-                has_released |= buffer.release(cx);
-            } else if progress.way_by_silence(now, self.rtt, buffer.when_full())
-                == CopyWay::PassedOver
-            {
-                buffer.drop_old(now);
+        let mut awaits_reply = false;
+        for (server, Peer { progress, .. }) in &mut self.peers {
+            let has_copies = self.buffers.has_copies(*server);
+            if has_copies && (progress.has_replied() || self.discovery.is_connected(server.node)) {
+                self.buffers.release(cx, *server);
+                has_released = true;
+            } else if has_copies || progress.is_held() {
+                match progress.way_by_silence(now, self.rtt, Some(WhenFull::Miss)) {
+                    CopyWay::PassedOver => self.buffers.drop_old(now, *server),
+                    _ => awaits_reply = true,
+                }
             }
-            true
-        });
+        }
+
+        let has_unsent = awaits_reply || self.buffers.has_unconfirmed();
+        if mem::replace(&mut self.buffers.is_reported, has_unsent) != has_unsent {
+            Notice::report_unsent(cx, has_unsent);
+        }
         if has_released {
             self.publish_all_queued(cx);
         }
     }
-
-    /// Sends the copies for which publishers would still wait, and drops the others. A server that
-    /// stops cannot wait for a reply, so a node that has just died costs one flood of its buffer.
-    pub(super) fn flush_buffers(&mut self, cx: &mut ActorContext<'_>) {
-        let now = cx.now();
-        self.buffers.retain(now, |server, buffer| {
-            if let Some(Peer { progress, .. }) = self.peers.get_mut(&server)
-                && progress.way_by_silence(now, self.rtt, buffer.when_full()) != CopyWay::PassedOver
-            {
-                buffer.release(cx);
-            }
-            false
-        });
-    }
-}
-
-/// Whether a copy of this length can wait in the buffer of a server, if it cannot be sent.
-pub(super) fn can_buffer(
-    buffers: &RelayBuffers,
-    peers: &OrderedMap<ProcessId, Peer>,
-    server: ProcessId,
-    length: usize,
-) -> bool {
-    let is_held = peers.get(&server).is_some_and(|peer| peer.progress.is_held());
-    (is_held || buffers.has_copies(server)) && buffers.has_room(server, length)
 }

@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::buffering::can_buffer;
 use super::{TopicServer, links};
 use crate::interface::{Lane, Routes};
 use crate::processes::ActorContext;
@@ -200,7 +199,7 @@ impl TopicServer {
         for receiver in self.audiences.receivers(&next.topic) {
             let Self { peers, discovery, buffers, .. } = self;
             if way_to(cx.now(), self.rtt, peers, discovery, buffers, receiver) == CopyWay::Later
-                && !can_buffer(buffers, peers, receiver.server, length)
+                && !self.can_buffer(cx.now(), receiver, length)
             {
                 can_publish = false;
                 self.queue.needs_polling |= self.peers.get(&receiver.server).is_some_and(|peer| {
@@ -222,8 +221,15 @@ impl TopicServer {
         self.audiences.publish(cx, publication, |receiver, stamp, lane| {
             let Self { peers, discovery, buffers, .. } = self;
             let way = way_to(now, self.rtt, peers, discovery, buffers, receiver);
+            let Some(Peer { progress, .. }) = peers.get_mut(&receiver.server) else {
+                return (way, false);
+            };
             if matches!(way, CopyWay::Later | CopyWay::PassedOver)
-                && can_buffer(buffers, peers, receiver.server, record::HEAD + length)
+                && buffers.accepts(
+                    receiver,
+                    record::HEAD + length,
+                    progress.is_reply_late(now, self.rtt),
+                )
             {
                 let head = Bytes::copy_from_slice(&record::head(stamp, length));
                 let event =
@@ -231,9 +237,8 @@ impl TopicServer {
                 buffers.push(now, receiver, lane, [head, event.clone()]);
             }
 
-            let Some(peer) = self.peers.get_mut(&receiver.server) else { return (way, false) };
-            peer.progress.on_copy(way);
-            (way, peer.progress.can_dial())
+            progress.on_copy(way);
+            (way, progress.can_dial())
         });
     }
 
@@ -272,7 +277,7 @@ impl TopicServer {
         let version = self.subscriptions.interests.version;
         for (server, peer) in self.peers.range_mut(links::processes_of(from)) {
             peer.on_confirmed(version);
-            self.buffers.on_confirmed(*server, stamp);
+            self.buffers.on_confirmed(cx.now(), *server, stamp);
         }
         self.audiences.on_confirmed(cx, from, topic, stamp);
         self.publish_queued(cx, topic);
