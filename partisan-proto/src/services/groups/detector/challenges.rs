@@ -61,8 +61,10 @@ impl Detector {
         } else if let Some(suspicion) = self.suspicions.get_mut(&state.node) {
             // An indirect suspicion may have begun with the answer to an older challenge, which has
             // overtaken that challenge. No further answer to it will come. After a silence, an older challenge
-            // may not have been flooded.
-            let needs_current = suspicion.is_indirect() || has_recent_silence;
+            // may not have been flooded. A joining node gets old challenges from its neighbors' caches.
+            let needs_current = suspicion.is_indirect()
+                || has_recent_silence
+                || suspicion.began_soon_after(self.joined_at, cx);
             suspicion.is_challenged |= !needs_current || is_no_fresher(&suspicion.state, state);
 
             // Without a witness, the servers know different last heartbeats. They settle on the highest,

@@ -93,6 +93,11 @@ impl Suspicion {
         cx.rtt.exchange(8 * SLOT).checked_div(lead.try_into().ok()?)
     }
 
+    /// Whether it began within one suspicion timeout after this time.
+    pub(super) fn began_soon_after(&self, at: Instant, cx: &Context<'_>) -> bool {
+        (at..=at + suspicion_timeout(cx.rtt)).contains(&self.began_at)
+    }
+
     pub(super) const fn is_indirect(&self) -> bool {
         !matches!(self.cause, Cause::SessionEnded)
     }

@@ -395,3 +395,19 @@ fn a_dropped_neighbor_may_have_had_the_heartbeat_of_an_earlier_silence() {
         assert_eq!(is_due, [true, false, !is_member]);
     }
 }
+
+#[test]
+fn an_older_challenge_replaces_a_witness_s_own_unless_that_node_has_just_joined() {
+    for (joined_ago, other, challenges) in [(1, OLDER, true), (1, KNOWN, false), (30, OLDER, false)]
+    {
+        let mut rig = Rig::neighbor();
+        rig.input(Input::Joined);
+        rig.now += Duration::from_secs(joined_ago);
+        rig.disconnect(SUSPECT, CloseReason::PingTimeout);
+        rig.input(Input::Challenge(other));
+        rig.time_to_death();
+
+        let is_challenge = |output: &Output| matches!(output, Output::Challenge(KNOWN, _));
+        assert_eq!(rig.outputs.iter().any(is_challenge), challenges, "{joined_ago} s, {other:?}");
+    }
+}
