@@ -9,9 +9,13 @@ use super::request::{Call, Read, Reply, TIMEOUT, done, holder};
 use super::source::Origin;
 use super::{Request, ServiceError, Source};
 use crate::services::groups::{
-    GroupCall, GroupReply, MemberChange, MemberReply, MemberRequest, NAME_PATIENCE, Value,
+    GroupCall, GroupReply, MemberChange, MemberReply, MemberRequest, Value,
 };
-use crate::types::{ChannelId, NameError, NodeId, ProcessId, ProcessName, read_whole};
+use crate::types::{ChannelId, Duration, NameError, NodeId, ProcessId, ProcessName, read_whole};
+
+/// The timeout of a request about a cluster name. The server decides how long it waits: a few seconds for silent
+/// peers, and otherwise as long as the pages of the directory keep arriving.
+const NAME_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// A [group](crate::processes::groups) of processes that all nodes know.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -156,20 +160,22 @@ impl GlobalName {
     }
 
     /// Registers a local process under the name, until it ends. Fails with [`ServiceError::Taken`]
-    /// if this node knows another holder.
+    /// if this node knows another holder. On a node that has just joined, it waits while the
+    /// cluster's names arrive, and so do the other requests.
     pub fn register(&self, process: ProcessId) -> Request<()> {
-        Request::new(Ok(Call::BeforeRegister(self.0.clone(), process)), NAME_PATIENCE * 3, done)
+        Request::new(Ok(Call::BeforeRegister(self.0.clone(), process)), NAME_TIMEOUT, done)
     }
 
     /// Unregisters a local process.
     pub fn unregister(&self, process: ProcessId) -> Request<()> {
-        of_group(GroupCall::Unregister(self.0.clone(), process), done)
+        let call = GroupCall::Unregister(self.0.clone(), process);
+        Request::new(Ok(Call::Group(call)), NAME_TIMEOUT, done)
     }
 
     /// Gets the process that has the name, as far as this node knows.
     #[doc(alias = "lookup")]
     pub fn whereis(&self) -> Request<Option<ProcessId>> {
-        of_group(GroupCall::Whereis(self.0.clone()), holder)
+        Request::new(Ok(Call::Group(GroupCall::Whereis(self.0.clone()))), NAME_TIMEOUT, holder)
     }
 }
 

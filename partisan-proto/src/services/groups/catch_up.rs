@@ -5,12 +5,16 @@
 //!
 //! Each node owns a *record*: the log of its joins and leaves. To *compare* with a peer is to send
 //! it the known versions of records, and get the missing changes back.
+//!
+//! Each page with new changes restarts the timeout, so the wait lasts as long as a slow link needs. A
+//! repeated page does not, because a server before 0.1.10 can repeat one forever.
 
 use alloc::vec;
 use alloc::vec::Vec;
 
 use super::discovery::MAX_RESPONDERS;
 use super::exchange::Task;
+use super::fetches::{MIN_PAGE_TIMEOUT, Subject};
 use super::messages::MemberMessage;
 use super::{GroupCall, GroupNews, GroupReply, GroupServer, RecordState, ServerRun};
 use crate::processes::ActorContext;
@@ -30,7 +34,7 @@ const NO_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_TIME: Duration = Duration::from_millis(200);
 /// How often the server checks whether a request to a peer is due.
 const TICK: Duration = Duration::from_millis(20);
-/// How long the server waits for an answer before it repeats a request.
+/// How long the server waits for an answer before it [probes](super::fetches) the peer or asks again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of requests that wait. Further ones get [`GroupReply::Full`].
 pub const MAX_WAITING: usize = 1 << 16;
@@ -38,9 +42,10 @@ pub const MAX_WAITING: usize = 1 << 16;
 /// The peers that a server has not compared with, and the requests that wait for that.
 #[derive(Debug)]
 pub(super) struct CatchUp {
-    /// When the timeout began. The first session restarts it, and so does each part of a long
-    /// answer.
+    /// When the timeout began. The first session restarts it, and so does each new page.
     since: Instant,
+    /// How much longer the timeout is, because the last page was slow.
+    extension: Duration,
     awaited: OrderedMap<NodeId, Peer>,
     /// How many peers were asked for all records, and have answered or still may.
     full_requests: usize,
@@ -67,10 +72,21 @@ struct Peer {
     monitor: Option<u64>,
 }
 
+/// A request that is due.
+#[derive(Clone, Copy)]
+struct Poll {
+    node: NodeId,
+    is_full: bool,
+    /// Whether it waits for the lane, and is not relayed.
+    is_direct: bool,
+    is_repeat: bool,
+}
+
 impl CatchUp {
     const fn new(now: Instant) -> Self {
         Self {
             since: now,
+            extension: Duration::ZERO,
             awaited: OrderedMap::new(),
             full_requests: 0,
             expects_peer: false,
@@ -90,7 +106,7 @@ impl CatchUp {
     /// Adds a peer, which gets its first request at the next tick.
     pub(super) fn on_node_up(&mut self, now: Instant, node: NodeId) {
         if !self.has_had_peer {
-            self.on_progress(now);
+            self.since = now;
         }
         self.expects_peer = true;
         self.has_had_peer = true;
@@ -120,9 +136,17 @@ impl CatchUp {
         }
     }
 
-    /// Restarts the timeout.
-    pub(super) const fn on_progress(&mut self, now: Instant) {
+    /// Restarts the timeout, so that it leaves time to ask other peers if the next page is overdue.
+    pub(super) fn on_page(&mut self, now: Instant, page_timeout: Duration) {
         self.since = now;
+        self.extension = page_timeout.saturating_sub(MIN_PAGE_TIMEOUT);
+    }
+
+    /// Asks a peer again at the next tick, because a probe has shown that no answer is in flight.
+    pub(super) fn on_lost(&mut self, now: Instant, node: NodeId) {
+        if let Some(Peer { due: Some(due), is_asked: true, .. }) = self.awaited.get_mut(&node) {
+            *due = now;
+        }
     }
 
     /// Records that this server has caught up with a peer.
@@ -157,11 +181,11 @@ impl CatchUp {
     /// change, it lasts at least [`JOIN_TIME`].
     fn is_over(&self, cx: &ActorContext<'_>, has_neighbor_churn: bool) -> bool {
         let timeout = if self.awaited.values().any(|peer| peer.due.is_some()) {
-            catch_up_timeout(cx)
+            catch_up_timeout(cx) + self.extension
         } else if !self.awaited.is_empty() {
             cx.rtt().dial(NO_SERVER_TIMEOUT).min(NAME_PATIENCE)
         } else if self.expects_peer && !self.has_compared {
-            catch_up_timeout(cx)
+            catch_up_timeout(cx) + self.extension
         } else if has_neighbor_churn && self.has_had_peer {
             cx.rtt().overlay(JOIN_TIME).min(NAME_PATIENCE)
         } else {
@@ -185,8 +209,8 @@ impl GroupServer {
         };
         *has_begun = true;
 
-        let from = cx.me().node;
         let now = cx.now();
+        let mut polls = Vec::new();
         for (node, peer) in awaited.iter_mut() {
             let Some(due) = peer.due.filter(|due| *due <= now) else { continue };
             // The lanes of a new session may not be open yet, and a relayed request would then
@@ -202,35 +226,47 @@ impl GroupServer {
                 peer.is_full_request = true;
                 *full_requests += 1;
             }
-            let no_run = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(0) };
-            let unknown = RecordState { node: *node, server: no_run, beat: 0, version: 0 };
-            let known = match peer.is_full_request {
-                true => self.records.states().collect(),
-                false => vec![self.records.state(*node).unwrap_or(unknown)],
-            };
-            let request = GroupNews::Compare {
-                from,
-                known,
-                all: peer.is_full_request,
-                mutual: peer.is_full_request,
-            };
-
-            let server = Self::on(*node);
+            if !is_direct {
+                peer.monitor.get_or_insert_with(|| cx.monitor(Self::on(*node).target().clone()));
+            }
+            let is_full = peer.is_full_request;
+            polls.push(Poll { node: *node, is_full, is_direct, is_repeat: peer.is_asked });
             peer.due = Some(now + cx.rtt().exchange(RETRY_INTERVAL));
             peer.is_asked = true;
-            // The departures must arrive first, because the roster waits only for the comparison.
-            let needs_departed = peer.is_full_request && self.roster.is_some();
-            let ask_departed = needs_departed.then(|| MemberMessage::AskDeparted.write());
-            let requests = ask_departed.into_iter().chain([request.write()]);
-            if is_direct {
-                requests.for_each(|request| cx.send(server.target(), request));
-            } else {
-                peer.monitor.get_or_insert_with(|| cx.monitor(server.target().clone()));
-                requests.for_each(|request| Self::send(cx, *node, request));
-            }
         }
 
+        polls.into_iter().for_each(|poll| self.poll_peer(cx, poll));
         self.schedule(cx, TICK, Task::CatchUp);
+    }
+
+    /// Sends one request, unless it would repeat an answer that may be in flight.
+    fn poll_peer(&mut self, cx: &mut ActorContext<'_>, poll: Poll) {
+        let Poll { node, is_full, is_direct, is_repeat } = poll;
+        let subject = if is_full { Subject::All } else { Subject::Changes(node) };
+        if is_repeat && self.probe_if_busy(cx, node, subject).is_some() {
+            return;
+        }
+
+        let no_run = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(0) };
+        let unknown = RecordState { node, server: no_run, beat: 0, version: 0 };
+        let known = match is_full {
+            true => self.records.states().collect(),
+            false => vec![self.records.state(node).unwrap_or(unknown)],
+        };
+        let known = self.with_receipt(node, known);
+        let request =
+            GroupNews::Compare { from: cx.me().node, known, all: is_full, mutual: is_full };
+        self.fetches.on_request(cx.now(), node, vec![subject]);
+
+        // The departures must arrive first, because the roster waits only for the comparison.
+        let needs_departed = is_full && self.roster.is_some();
+        let ask_departed = needs_departed.then(|| MemberMessage::AskDeparted.write());
+        for request in ask_departed.into_iter().chain([request.write()]) {
+            match is_direct {
+                true => cx.send(Self::on(node).target(), request),
+                false => Self::send(cx, node, request),
+            }
+        }
     }
 
     /// Serves the requests that waited, as soon as the server knows the names of its cluster.
@@ -250,7 +286,7 @@ impl GroupServer {
 }
 
 /// Allows 20 round trips, because the first session of a join may only name the neighbors to dial. It
-/// stays below the default timeout of the calls that wait.
+/// stays below the timeout of the reads that wait.
 pub(super) fn catch_up_timeout(cx: &ActorContext<'_>) -> Duration {
     let join = cx.rtt().overlay(Duration::ZERO) + cx.rtt().dial(Duration::ZERO);
     join.clamp(NAME_PATIENCE, NAME_PATIENCE * 3 / 2)

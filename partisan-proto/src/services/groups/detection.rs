@@ -23,6 +23,7 @@ impl GroupServer {
         reason: CloseReason,
     ) {
         let had_lanes = self.topology.peers.remove(&node).is_some_and(|at| at <= cx.now());
+        self.forget_pages(node);
         self.roll_call.on_node_down(cx.me().node, node, reason);
         self.on_down_for_digests(cx, node);
         if let Some(catch_up) = &mut self.catch_up {

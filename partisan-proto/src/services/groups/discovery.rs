@@ -74,6 +74,7 @@ impl GroupServer {
             catch_up.on_node_up(cx.now(), node);
         }
 
+        self.forget_pages(node);
         self.refresh_heartbeats(cx);
         self.topology.peers.insert(node, cx.now() + cx.rtt().scale(SETTLE_TIME));
         self.probes.on_heard(node);

@@ -11,6 +11,7 @@ use core::hash::{Hash, Hasher};
 use bytes::Bytes;
 
 use super::detector::{Heartbeat, Input, Timer};
+use super::fetches::{Answer, Subject};
 use super::messages::{MemberMessage, NodeValues};
 use super::notice::Notice;
 use super::records::Outcome;
@@ -28,6 +29,8 @@ pub(super) const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) const BATCH_DELAY: Duration = Duration::from_millis(10);
 /// How long a server waits before it asks again after an answer without progress.
 const REPEAT_DELAY: Duration = Duration::from_secs(1);
+/// How often a request for all records checks whether another server is still sending pages.
+const RESUME_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of broadcasts of values after one [`BATCH_DELAY`].
 const MAX_VALUE_BROADCASTS: usize = 16;
 
@@ -52,7 +55,8 @@ pub(super) enum Task {
     ListRestart(NodeId),
     /// Request the changes and values that broadcasts have missed.
     Repair,
-    /// Ask a server for all records again, because its last answer was truncated and brought nothing new.
+    /// Ask a server for all records again, because its last answer was truncated and brought nothing new, or
+    /// because another server was sending pages.
     RepeatRequest(NodeId),
     /// Broadcast this node's whole record.
     Greet,
@@ -75,6 +79,16 @@ pub(super) enum Task {
     ContinueRollCall,
     /// Empty the roster, if the node has had no peer since this time.
     ListAlone(Instant),
+}
+
+/// What an answer has brought.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    None,
+    Some,
+    /// It was truncated, and most of its changes were new. Those of a repeated page are not, even if some members
+    /// have been replaced meanwhile.
+    Page,
 }
 
 impl GroupServer {
@@ -346,7 +360,10 @@ impl GroupServer {
         if let Some(roster) = &mut self.roster {
             roster.expire(cx.now());
         }
+        self.fetches.expire(cx.now());
         self.transfers.expire(cx.now());
+        self.sent_changes.expire(cx.now());
+        self.sent_values.expire(cx.now());
         self.invite_lost_peer(cx);
         self.expire_records(cx);
 
@@ -376,7 +393,7 @@ impl GroupServer {
     }
 
     /// Begins a comparison, in the compact form if the node's release supports it.
-    fn compare_with(&self, cx: &mut ActorContext<'_>, node: NodeId) {
+    fn compare_with(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         match self.records.can_gossip(node) {
             true => self.exchange_heartbeats(cx, node),
             false => self.exchange_all(cx, node),
@@ -435,28 +452,38 @@ impl GroupServer {
         self.repair(cx, Some(from));
     }
 
-    /// Asks a server for everything that this one lacks.
-    pub(super) fn request_all(&self, cx: &mut ActorContext<'_>, node: NodeId) {
-        let mutual = false;
-        self.send_comparison(cx, node, mutual);
+    /// Asks a server for everything that this one lacks, as soon as no answer in flight may bring that.
+    pub(super) fn request_all(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        match self.probe_if_busy(cx, node, Subject::All) {
+            None => self.send_comparison(cx, node, Subject::All),
+            Some(busy) if busy == node => self.fetches.defer(node, Subject::All),
+            Some(_) => self.schedule(cx, RESUME_INTERVAL, Task::RepeatRequest(node)),
+        }
     }
 
     /// Like [`Self::request_all`], but the other server asks in return if it is behind.
-    fn exchange_all(&self, cx: &mut ActorContext<'_>, node: NodeId) {
-        let mutual = true;
-        self.send_comparison(cx, node, mutual);
+    pub(super) fn exchange_all(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        match self.probe_if_busy(cx, node, Subject::Exchange) {
+            None => self.send_comparison(cx, node, Subject::Exchange),
+            Some(_) => self.fetches.defer(node, Subject::Exchange),
+        }
     }
 
-    fn send_comparison(&self, cx: &mut ActorContext<'_>, node: NodeId, mutual: bool) {
+    /// Sends a comparison of all records, which also serves for those that were deferred.
+    fn send_comparison(&mut self, cx: &mut ActorContext<'_>, node: NodeId, subject: Subject) {
+        self.fetches.cancel(node, Subject::All);
+        let mutual = self.fetches.cancel(node, Subject::Exchange) || subject == Subject::Exchange;
+        let known = self.records.states().map(|it| self.gaps.state_to_compare(cx.now(), it));
+        let known = self.with_receipt(node, known.collect());
+
         let from = cx.me().node;
-        let known =
-            self.records.states().map(|it| self.gaps.state_to_compare(cx.now(), it)).collect();
+        self.fetches.on_request(cx.now(), node, vec![subject]);
         Self::send(cx, node, GroupNews::Compare { from, known, all: true, mutual }.write());
     }
 
-    /// Asks a server for the missing changes of some records. `records` must be sorted.
-    pub(super) fn request_records(
-        &self,
+    /// Asks a server for the missing changes of some records, whatever is in flight. `records` must be sorted.
+    pub(super) fn send_request(
+        &mut self,
         cx: &mut ActorContext<'_>,
         node: NodeId,
         records: &[NodeId],
@@ -464,11 +491,34 @@ impl GroupServer {
         if self.catch_up.is_some() {
             // The catch-up would mistake the answer to a partial request for a complete one, and
             // end early.
-            return self.request_all(cx, node);
+            return self.send_comparison(cx, node, Subject::All);
         }
+
         let known = records.iter().filter_map(|other| self.records.state(*other)).collect();
         let from = cx.me().node;
+        let subjects = records.iter().copied().map(Subject::Changes).collect();
+        self.fetches.on_request(cx.now(), node, subjects);
         Self::send(cx, node, GroupNews::Compare { from, known, all: false, mutual: false }.write());
+    }
+
+    /// Lists a server without its heartbeat if its answer must differ from the empty one to a probe. The answer
+    /// then has at least that heartbeat.
+    pub(super) fn with_receipt(
+        &self,
+        node: NodeId,
+        mut known: Vec<RecordState>,
+    ) -> Vec<RecordState> {
+        if self.catch_up.is_some() || self.fetches.is_probing(node) {
+            known.iter_mut().filter(|state| state.node == node).for_each(|state| state.beat = 0);
+        }
+        known
+    }
+
+    /// Forgets the pages in flight to and from a peer whose session has begun or ended.
+    pub(super) fn forget_pages(&mut self, node: NodeId) {
+        self.fetches.forget(node);
+        self.sent_changes.forget(node);
+        self.sent_values.forget(node);
     }
 
     /// Answers a [`GroupNews::Compare`] with the changes and the deaths that its sender has missed.
@@ -485,13 +535,12 @@ impl GroupServer {
             self.on_own_state(cx, own);
         }
 
-        let has_departed = |state: &RecordState| {
-            state.node != me && self.roster.as_ref().is_some_and(|it| it.has_departed(state))
-        };
-        let is_offered = |state: &RecordState| all && !has_departed(state);
-        let (parts, more) = self.transfers.answer(cx.now(), &self.records, from, known, is_offered);
-        // Answer even if there is nothing new, because a server that is catching up waits for it.
-        Self::send(cx, from, GroupNews::Answer { from: me, parts, more }.write());
+        // The sender of a probe asks again only for what is missing.
+        if known.is_empty() && !all {
+            self.sent_changes.forget(from);
+            self.sent_values.forget(from);
+        }
+        self.send_answer(cx, from, known, all);
 
         if let Some(catch_up) = &mut self.catch_up
             && all
@@ -516,6 +565,40 @@ impl GroupServer {
         }
     }
 
+    /// Sends a server the changes that it lacks, unless the same page may still be queued.
+    fn send_answer(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        to: NodeId,
+        known: &[RecordState],
+        all: bool,
+    ) {
+        let now = cx.now();
+        let me = cx.me().node;
+        let version_of = |node| {
+            let listed = known.iter().find(|state| state.node == node);
+            listed.map(|state| state.version).or(all.then_some(0))
+        };
+        if self.sent_changes.may_be_queued(now, to, version_of) {
+            return;
+        }
+
+        let has_departed = |state: &RecordState| {
+            state.node != me && self.roster.as_ref().is_some_and(|it| it.has_departed(state))
+        };
+        let is_offered = |state: &RecordState| all && !has_departed(state);
+        let (parts, more) = self.transfers.answer(now, &self.records, to, known, is_offered);
+        let pages = parts.iter().filter(|part| !part.changes.is_empty());
+        let owner = pages.max_by_key(|part| part.changes.len()).map(|part| part.state.node);
+
+        // Answer even if there is nothing new, because the other server waits for it.
+        let answer = GroupNews::Answer { from: me, parts, more }.write();
+        if let Some(page) = owner.zip(owner.and_then(version_of)) {
+            self.sent_changes.on_sent(now, to, page, &answer);
+        }
+        Self::send(cx, to, answer);
+    }
+
     /// Tells another server which of the nodes in its list are dead.
     fn send_death_notices(&self, cx: &mut ActorContext<'_>, to: NodeId, known: &[RecordState]) {
         for notice in self.records.dead_among(known) {
@@ -538,46 +621,113 @@ impl GroupServer {
         let known: Vec<_> = parts.iter().map(|part| part.state).collect();
         self.send_death_notices(cx, from, &known);
 
+        let now = cx.now();
         let has_new_changes = self.records.lacks_changes(&known);
-        parts.retain(|part| !self.is_dying(cx, &part.state));
-        let mut has_progress = false;
-        for part in parts {
-            let node = part.state.node;
-            let is_first_page = part.anew;
-            if self.apply(cx, part) {
-                match is_first_page {
-                    true => self.gaps.reset_backoff(cx.now(), node, more),
-                    false => self.gaps.on_progress(cx.now(), node, more),
-                }
-                has_progress = true;
-            }
-        }
+        let answer = match parts.iter().any(|part| !part.changes.is_empty()) {
+            true if !has_new_changes => Answer::Duplicate,
+            false if parts.is_empty() => Answer::Empty,
+            _ => Answer::Records,
+        };
+        let asked_at = self.fetches.on_answer(now, from, self.release_of(from), answer);
 
-        let mut is_complete = !more;
+        // A rewind is meant for a replica that stands still, and would undo the pages of another server.
+        let is_stale_rewind = |part: &RecordPart| {
+            let has_advanced = |at| self.gaps.has_advanced_since(part.state.node, at);
+            part.anew && part.after > 0 && asked_at.is_some_and(has_advanced)
+        };
+        parts.retain(|part| !self.is_dying(cx, &part.state) && !is_stale_rewind(part));
+        let progress = self.apply_answer(cx, parts, more);
+
+        // An empty answer may be that to a probe.
+        let mut is_complete = !more && answer != Answer::Empty;
         for state in known.iter().filter(|state| self.records.lags_behind(state)) {
-            self.gaps.on_withheld(state.node, from);
+            self.gaps.prefer(state.node, from);
             is_complete = false;
         }
         self.detect(cx, Input::Gossip);
-        if has_new_changes {
-            self.repair(cx, Some(from));
-        }
 
+        let page_timeout = self.fetches.page_timeout(from);
+        let is_idle = self.fetches.busy_server(now, from, Subject::Exchange).is_none();
         match &mut self.catch_up {
             Some(catch_up) if is_complete => catch_up.on_compared(cx, from),
-            Some(catch_up) if has_progress => catch_up.on_progress(cx.now()),
+            Some(catch_up) if progress == Progress::Page => catch_up.on_page(now, page_timeout),
+            Some(catch_up) if answer == Answer::Empty && is_idle => catch_up.on_lost(now, from),
             _ => {}
         }
 
         // The peer would keep sending a record that this server rejects. The next periodic comparison
         // fetches the rest.
-        if !more || !known.iter().all(|state| self.records.can_keep(state)) {
-            return;
+        if more && known.iter().all(|state| self.records.can_keep(state)) {
+            self.request_rest(cx, from, known.last().map(|state| state.node), progress);
         }
-        if has_progress {
-            self.request_all(cx, from);
-        } else if !self.is_repeating_request() {
-            self.set_timer(cx, REPEAT_DELAY, Task::RepeatRequest(from));
+        self.resume_requests(cx, from);
+        if has_new_changes {
+            self.repair(cx, Some(from));
+        }
+    }
+
+    fn apply_answer(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        parts: Vec<RecordPart>,
+        more: bool,
+    ) -> Progress {
+        let total: usize = parts.iter().map(|part| part.changes.len()).sum();
+        let mut new = 0;
+        let mut has_progress = false;
+        for part in parts {
+            let node = part.state.node;
+            let is_first_page = part.anew;
+            let own = self.records.state(node).filter(|own| own.server == part.state.server);
+            let version = own.map_or(0, |own| own.version);
+            let unseen = part.changes.iter().filter(|(number, _)| *number > version).count();
+            if self.apply(cx, part) {
+                match is_first_page {
+                    true => self.gaps.reset_backoff(cx.now(), node, more),
+                    false => self.gaps.on_progress(cx.now(), node, more),
+                }
+                new += unseen;
+                has_progress = true;
+            }
+        }
+
+        match has_progress {
+            true if more && 2 * new > total => Progress::Page,
+            true => Progress::Some,
+            false => Progress::None,
+        }
+    }
+
+    /// Asks for what follows an answer that was truncated in the record of `owner`.
+    fn request_rest(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: NodeId,
+        owner: Option<NodeId>,
+        progress: Progress,
+    ) {
+        let now = cx.now();
+        let owner = match (progress, owner) {
+            (Progress::Page, Some(owner)) => owner,
+            (Progress::None, _) if self.is_repeating_request() => return,
+            (Progress::None, _) => {
+                return self.set_timer(cx, REPEAT_DELAY, Task::RepeatRequest(from));
+            }
+            _ => return self.request_all(cx, from),
+        };
+
+        // Of two servers that send the same record, the one whose page came first continues.
+        let subject = Subject::Changes(owner);
+        self.fetches.clear_source(subject);
+        self.gaps.on_page(owner, from);
+        self.request_all(cx, from);
+
+        // Another server is sending another record. This one can go on with its own meanwhile.
+        if self.catch_up.is_none() && self.fetches.busy_server(now, from, subject).is_none() {
+            self.send_request(cx, from, &[owner]);
+        }
+        if self.fetches.busy_server(now, from, subject) == Some(from) {
+            self.fetches.set_source(now, from, subject);
         }
     }
 

@@ -59,7 +59,8 @@ impl GroupServer {
     /// after an isolation, so that cluster names wait until it has caught up.
     pub(super) fn expire_records(&mut self, cx: &mut ActorContext<'_>) {
         let had_neighbor = self.connected_servers().next().is_some();
-        let left = self.records.expire(cx.now(), cx.me().node);
+        let needed = self.transfers.needed_tombstones(cx.now());
+        let left = self.records.expire(cx.now(), cx.me().node, &needed);
         self.propagate(cx, left);
 
         if had_neighbor && self.connected_servers().next().is_none() {

@@ -173,6 +173,7 @@ pub(super) mod directory;
 mod discovery;
 mod exchange;
 mod fanout;
+mod fetches;
 mod first_reads;
 mod followers;
 mod lost_peers;
@@ -186,6 +187,7 @@ mod repair;
 mod roll_call;
 mod roster;
 mod sending;
+mod sent_pages;
 mod server;
 #[cfg(test)]
 mod tests;

@@ -92,7 +92,7 @@ impl GroupServer {
         let needs_probe = |node: &NodeId| self.probe_of(*node) == Some(Probe::NotSent);
         for node in self.sizes.nodes(&group).filter(needs_probe).collect::<Vec<_>>() {
             self.probes.suspected.entry(node).and_modify(|(_, probe)| *probe = Probe::InFlight);
-            self.request_records(cx, node, &[node]);
+            self.send_request(cx, node, &[node]);
             self.schedule(cx, cx.rtt().overlay(PROBE_TIMEOUT), Task::ProbeTimeout(node));
         }
 

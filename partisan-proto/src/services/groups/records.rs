@@ -20,6 +20,8 @@ const MAX_SILENCE: Duration = Duration::from_secs(180);
 /// How long the tombstones of leaves and of dead nodes are kept. A replica that has missed an expired
 /// leave, because its machine was suspended, needs a [snapshot](super::transfers).
 pub(super) const TOMBSTONE_TTL: Duration = Duration::from_secs(600);
+/// How long a leave is kept for a snapshot that is still being sent.
+const MAX_TOMBSTONE_TTL: Duration = Duration::from_secs(3_600);
 /// For how long a departure counts as recent. It exceeds [`MAX_SILENCE`], and is twice the default `cache.age`.
 pub(super) const DEPARTED_TTL: Duration = Duration::from_secs(240);
 /// The maximum number of changes in one message.
@@ -422,8 +424,14 @@ impl Records {
         lost.collect()
     }
 
-    /// Expires old tombstones, and marks the nodes as dead that have been silent for too long.
-    pub(super) fn expire(&mut self, now: Instant, me: NodeId) -> Vec<Change> {
+    /// Expires old tombstones, and marks the nodes as dead that have been silent for too long. `needed` has, for
+    /// some records, the version after which a snapshot still needs the tombstones.
+    pub(super) fn expire(
+        &mut self,
+        now: Instant,
+        me: NodeId,
+        needed: &OrderedMap<NodeId, u64>,
+    ) -> Vec<Change> {
         let silent = |record: &&Record| {
             !record.is_dead
                 && record.state.node != me
@@ -437,8 +445,10 @@ impl Records {
             .retain(|_, record| !record.is_dead || now.since(record.heartbeat_at) <= TOMBSTONE_TTL);
         for record in self.by_node.values_mut() {
             let expired_version = &mut record.expired_version;
+            let needed_after = needed.get(&record.state.node).copied().unwrap_or(u64::MAX);
             record.changes.retain(|number, (change, at)| {
-                let keep = change.joined || now.since(*at) <= TOMBSTONE_TTL;
+                let ttl = if *number > needed_after { MAX_TOMBSTONE_TTL } else { TOMBSTONE_TTL };
+                let keep = change.joined || now.since(*at) <= ttl;
                 if !keep {
                     *expired_version = (*expired_version).max(*number);
                 }

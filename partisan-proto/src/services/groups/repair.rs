@@ -6,12 +6,14 @@
 //! for when a peer cannot serve the data, because it runs no group server or one before 0.1.3.
 //!
 //! If the owner's answers bring no progress, the neighbors get every second request. After a minute without
-//! progress, the server warns.
+//! progress, the server warns. A request that is due is [not sent](super::fetches) while an earlier answer may
+//! be queued.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use super::exchange::{Task, next_in_turn};
+use super::fetches::{Answer, Subject};
 use super::messages::{MemberMessage, NodeValues, ValuesRequest};
 use super::{GroupServer, RecordState};
 use crate::processes::ActorContext;
@@ -33,6 +35,8 @@ const SKIP_TIMEOUT: Duration = Duration::from_secs(5);
 const WARNING_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of owners in one request about values.
 const MAX_OWNERS: usize = 256;
+/// A replica that is this many versions behind may get a large answer, so only one server at a time is asked.
+const LONG_GAP: u64 = 64;
 
 /// The nodes of which this server lacks changes or values.
 #[derive(Debug, Default)]
@@ -53,18 +57,13 @@ struct Gap {
     attempts: u32,
     /// When the gap opened, or last shrank.
     progress_at: Instant,
-    /// A server that has answered without the changes. It [begins a snapshot](super::transfers) if it is asked
-    /// again.
-    withheld_by: Option<NodeId>,
+    /// When an answer or new values last advanced the replica, even if only by a first page.
+    advanced_at: Option<Instant>,
+    /// The server that is sending pages, or one that has answered without the changes. That one
+    /// [begins a snapshot](super::transfers) if it is asked again.
+    preferred: Option<NodeId>,
     /// Whether it has been stuck for [`WARNING_TIMEOUT`]. The warning lasts until the gap closes.
     is_overdue: bool,
-}
-
-/// The owners about which one server is asked.
-#[derive(Debug, Default)]
-struct Requests {
-    records: Vec<NodeId>,
-    values: Vec<(NodeId, ValuesRequest)>,
 }
 
 impl Gaps {
@@ -83,14 +82,27 @@ impl Gaps {
         if let Some(gap) = self.by_node.get_mut(&node) {
             gap.due = if expects_more { now + MIN_BACKOFF } else { now };
             gap.attempts = 0;
-            gap.withheld_by = None;
+            gap.advanced_at = Some(now);
+            gap.preferred = None;
         }
     }
 
-    pub(super) fn on_withheld(&mut self, node: NodeId, by: NodeId) {
+    /// Sends the next requests about a node to this server, unless another one is preferred already.
+    pub(super) fn prefer(&mut self, node: NodeId, server: NodeId) {
         if let Some(gap) = self.by_node.get_mut(&node) {
-            gap.withheld_by.get_or_insert(by);
+            gap.preferred.get_or_insert(server);
         }
+    }
+
+    /// Notes a new page of a node's record. Answers are sorted by node, so the later records only wait for
+    /// their turn, and are not stuck.
+    pub(super) fn on_page(&mut self, node: NodeId, server: NodeId) {
+        self.prefer(node, server);
+        self.by_node.range_mut(node..).for_each(|(_, gap)| gap.attempts = 0);
+    }
+
+    pub(super) fn has_advanced_since(&self, node: NodeId, at: Instant) -> bool {
+        self.by_node.get(&node).is_some_and(|gap| gap.advanced_at > Some(at))
     }
 
     /// The state to list for a replica in a comparison of all records. A stuck one claims the version that it
@@ -104,7 +116,15 @@ impl Gaps {
 
 impl Gap {
     const fn new(now: Instant, wanted: RecordState, due: Instant) -> Self {
-        Self { wanted, due, attempts: 0, progress_at: now, withheld_by: None, is_overdue: false }
+        Self {
+            wanted,
+            due,
+            attempts: 0,
+            progress_at: now,
+            advanced_at: None,
+            preferred: None,
+            is_overdue: false,
+        }
     }
 
     /// Whether requests have brought nothing for this long. The time alone could be a pause of this node.
@@ -151,8 +171,8 @@ impl GroupServer {
     /// Sends the requests that are due. `source` is a server that has just shown that it knows
     /// more.
     pub(super) fn repair(&mut self, cx: &mut ActorContext<'_>, source: Option<NodeId>) {
-        for (to, requests) in self.due_requests(cx, source) {
-            self.send_requests(cx, to, &requests);
+        for (to, subjects) in self.due_requests(cx, source) {
+            self.request_missing(cx, to, subjects);
         }
         if !self.gaps.by_node.is_empty() {
             self.schedule(cx, MIN_BACKOFF, Task::Repair);
@@ -182,12 +202,12 @@ impl GroupServer {
         &mut self,
         cx: &ActorContext<'_>,
         source: Option<NodeId>,
-    ) -> OrderedMap<NodeId, Requests> {
+    ) -> OrderedMap<NodeId, Vec<Subject>> {
         let me = cx.me().node;
         let now = cx.now();
         let due = self.gaps.by_node.iter().filter(|(_, gap)| gap.due <= now).map(|(node, _)| *node);
         let due: Vec<_> = due.collect();
-        let mut by_responder = OrderedMap::<NodeId, Requests>::new();
+        let mut by_responder = OrderedMap::<NodeId, Vec<Subject>>::new();
         let can_gossip = |node: &NodeId| self.records.can_gossip(*node);
         let source = source.filter(can_gossip);
         // Until its greeting a server may not know which releases its peers run, and would relay
@@ -200,10 +220,9 @@ impl GroupServer {
         let neighbor = next_in_turn(me, self.gaps.asked, self.neighbors(now).filter(can_gossip));
 
         for node in due {
-            let Some((lacks_changes, values, attempts)) = self.next_attempt(cx, node) else {
-                continue;
-            };
-            let can_others_serve = lacks_changes || self.records.can_gossip(node);
+            let Some((subject, attempts)) = self.next_attempt(cx, node) else { continue };
+            let can_others_serve =
+                subject == Subject::Changes(node) || self.records.can_gossip(node);
             let connected_owner = self.topology.is_settled(now, node).then_some(node);
             let is_neighbors_turn =
                 neighbor.is_some() && attempts > MAX_ATTEMPTS_ALONE && attempts % 2 == 1;
@@ -223,9 +242,7 @@ impl GroupServer {
             };
 
             if let Some(to) = to {
-                let requests = by_responder.entry(to).or_default();
-                requests.records.extend(lacks_changes.then_some(node));
-                requests.values.extend(values.map(|asked| (node, asked)));
+                by_responder.entry(to).or_default().push(subject);
             }
         }
 
@@ -235,48 +252,105 @@ impl GroupServer {
         by_responder
     }
 
-    /// The connected server that is about to begin a snapshot of a node's record, or else that node itself.
+    /// The connected server that is sending a node's record or is about to, or else that node itself.
     fn best_peer(&self, now: Instant, node: NodeId) -> Option<NodeId> {
-        let withheld_by = self.gaps.by_node.get(&node).and_then(|gap| gap.withheld_by);
-        withheld_by.into_iter().chain([node]).find(|peer| self.topology.is_settled(now, *peer))
+        let preferred = self.gaps.by_node.get(&node).and_then(|gap| gap.preferred);
+        preferred.into_iter().chain([node]).find(|peer| self.topology.is_settled(now, *peer))
     }
 
-    /// Counts an attempt to repair a node's replica. Returns whether changes are missing, the
-    /// request for missing values, and the number of earlier attempts. Returns `None` and removes
-    /// the gap if nothing is missing.
-    fn next_attempt(
-        &mut self,
-        cx: &ActorContext<'_>,
-        node: NodeId,
-    ) -> Option<(bool, Option<ValuesRequest>, u32)> {
-        let gap = self.gaps.by_node.get_mut(&node)?;
-        let lacks_changes = self.records.lags_behind(&gap.wanted);
-        let values = self.values.request(&self.records, node).filter(|_| !lacks_changes);
-        if !lacks_changes && values.is_none() {
+    /// Counts an attempt to repair a node's replica. Returns what is missing, and the number of earlier attempts.
+    /// Returns `None` and removes the gap if nothing is missing.
+    fn next_attempt(&mut self, cx: &ActorContext<'_>, node: NodeId) -> Option<(Subject, u32)> {
+        let mut subjects = [Subject::Changes(node), Subject::Values(node)].into_iter();
+        let Some(subject) = subjects.find(|subject| self.is_missing(*subject)) else {
             self.gaps.by_node.remove(&node);
             return None;
-        }
+        };
 
+        let gap = self.gaps.by_node.get_mut(&node)?;
         let attempts = gap.attempts;
         let backoff = MIN_BACKOFF + (MIN_BACKOFF / 2).saturating_mul(attempts);
         gap.due = cx.now() + cx.rtt().exchange(backoff.min(MAX_BACKOFF));
         gap.attempts = attempts.wrapping_add(1);
-        Some((lacks_changes, values, attempts))
+        Some((subject, attempts))
     }
 
-    /// Sends the requests for one server. One before 0.1.3 is asked for values in the form that it
-    /// can read.
-    fn send_requests(&self, cx: &mut ActorContext<'_>, to: NodeId, requests: &Requests) {
-        if !requests.records.is_empty() {
-            self.request_records(cx, to, &requests.records);
+    /// Whether a gap lacks these changes or values.
+    pub(super) fn is_missing(&self, subject: Subject) -> bool {
+        self.missing_versions(subject).is_some()
+    }
+
+    /// How many versions of these changes or values a gap lacks at most. `None` if it lacks none.
+    fn missing_versions(&self, subject: Subject) -> Option<u64> {
+        match subject {
+            Subject::Changes(node) => {
+                let wanted = self.gaps.by_node.get(&node)?.wanted;
+                let own = self.records.state(node).filter(|_| self.records.lags_behind(&wanted))?;
+                Some(wanted.version - own.version)
+            }
+            Subject::Values(node) => {
+                let asked = self.values.request(&self.records, node)?;
+                Some(asked.known.saturating_sub(asked.after))
+            }
+            Subject::Exchange | Subject::All => None,
         }
-        for part in requests.values.chunks(MAX_OWNERS) {
-            let request = match part {
-                [(_, asked)] if !self.records.can_gossip(to) => MemberMessage::AskValues(*asked),
-                _ => MemberMessage::AskValuesOf(part.to_vec()),
-            };
-            Self::send(cx, to, request.write());
+    }
+
+    /// Asks a server for the changes and values that no answer in flight may bring. Each kind must be sorted.
+    pub(super) fn request_missing(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        to: NodeId,
+        subjects: Vec<Subject>,
+    ) {
+        let mut records = Vec::new();
+        let mut values = Vec::new();
+        for subject in subjects {
+            // During the catch-up, every request for changes is one for all of them.
+            let is_widened = self.catch_up.is_some() && matches!(subject, Subject::Changes(_));
+            let asked = if is_widened { Subject::All } else { subject };
+            match (self.probe_if_busy(cx, to, asked), subject) {
+                (Some(busy), _) if busy == to => self.fetches.defer(to, subject),
+                (None, Subject::Changes(node)) => records.push(node),
+                (None, Subject::Values(node)) => {
+                    values.extend(self.values.request(&self.records, node).map(|it| (node, it)));
+                }
+                _ => {}
+            }
         }
+
+        if !records.is_empty() {
+            self.send_request(cx, to, &records);
+        }
+        for part in values.chunks(MAX_OWNERS) {
+            self.request_values(cx, to, part);
+        }
+
+        let records = records.into_iter().map(|node| (node, Subject::Changes(node)));
+        let values = values.into_iter().map(|(node, _)| (node, Subject::Values(node)));
+        for (node, subject) in records.chain(values) {
+            // A few large values can fill several pages too.
+            let has_advanced = self.gaps.has_advanced_since(node, Instant::default());
+            if has_advanced || self.missing_versions(subject) >= Some(LONG_GAP) {
+                self.fetches.set_source(cx.now(), to, subject);
+            }
+        }
+    }
+
+    /// Sends a request for values. A server before 0.1.3 gets it in the form that it can read.
+    fn request_values(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        to: NodeId,
+        owners: &[(NodeId, ValuesRequest)],
+    ) {
+        let request = match owners {
+            [(_, asked)] if !self.records.can_gossip(to) => MemberMessage::AskValues(*asked),
+            _ => MemberMessage::AskValuesOf(owners.to_vec()),
+        };
+        let subjects = owners.iter().map(|(node, _)| Subject::Values(*node)).collect();
+        self.fetches.on_request(cx.now(), to, subjects);
+        Self::send(cx, to, request.write());
     }
 
     /// Applies the values that their owner has broadcast.
@@ -295,17 +369,65 @@ impl GroupServer {
         from: NodeId,
         all: Vec<NodeValues>,
     ) {
+        if let Some(first) = all.first() {
+            let answer = Answer::Values(first.node);
+            self.fetches.on_answer(cx.now(), from, self.release_of(from), answer);
+        }
+
         let mut has_progress = false;
         for values in all {
             let node = values.node;
             if self.apply_values(values) {
                 let expects_more = false;
                 self.gaps.on_progress(cx.now(), node, expects_more);
+                self.fetches.clear_source(Subject::Values(node));
+                self.fetches.cancel(from, Subject::Values(node));
                 has_progress = true;
             }
         }
         if has_progress {
             self.repair(cx, Some(from));
+        }
+        self.resume_requests(cx, from);
+    }
+
+    /// Answers a request for the values of several nodes, unless there are none or the same page may still be queued.
+    pub(super) fn on_ask_values(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: NodeId,
+        requests: Vec<(NodeId, ValuesRequest)>,
+    ) {
+        let version_of =
+            |owner| requests.iter().find(|(node, _)| *node == owner).map(|(_, asked)| asked.after);
+        if self.sent_values.may_be_queued(cx.now(), from, version_of) {
+            return;
+        }
+
+        let answers = self.values.answers(&self.records, requests);
+        if let Some(longest) = answers.iter().max_by_key(|answer| answer.values.len()) {
+            let page = (longest.node, longest.asked.after);
+            let answer = MemberMessage::ValuesOf(answers).write();
+            self.sent_values.on_sent(cx.now(), from, page, &answer);
+            Self::send(cx, from, answer);
+        }
+    }
+
+    /// Like [`Self::on_ask_values`], for the request of a server of 0.1.2.
+    pub(super) fn on_ask_own_values(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        from: NodeId,
+        asked: ValuesRequest,
+    ) {
+        let me = cx.me().node;
+        let version_of = |owner| (owner == me).then_some(asked.after);
+        if !self.sent_values.may_be_queued(cx.now(), from, version_of)
+            && let Some(values) = self.values.answer(&self.records, me, asked, &mut 0)
+        {
+            let answer = values.without_numbers().write();
+            self.sent_values.on_sent(cx.now(), from, (me, asked.after), &answer);
+            Self::send(cx, from, answer);
         }
     }
 }

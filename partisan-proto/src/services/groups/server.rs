@@ -17,6 +17,7 @@ use super::digests::Digests;
 use super::directory::{Enlisted, read_enlistment};
 use super::discovery::Discovery;
 use super::exchange::{BATCH_DELAY, COMPARE_INTERVAL, Task};
+use super::fetches::Fetches;
 use super::first_reads::{FirstReads, Read};
 use super::followers::Followers;
 use super::lost_peers::LostPeers;
@@ -31,6 +32,7 @@ use super::repair::Gaps;
 use super::roll_call::{self, RollCall};
 use super::roster::{ROSTER_GROUP, Roster};
 use super::sending::{Forwarders, offer_to_all};
+use super::sent_pages::SentPages;
 use super::topology::Topology;
 use super::transfers::Transfers;
 use super::values::{Member, Values};
@@ -89,7 +91,10 @@ pub struct GroupServer {
     pub(super) detector: Detector,
     pub(super) roll_call: RollCall,
     pub(super) gaps: Gaps,
+    pub(super) fetches: Fetches,
     pub(super) transfers: Transfers,
+    pub(super) sent_changes: SentPages,
+    pub(super) sent_values: SentPages,
     pub(super) lost_peers: LostPeers,
     pub(super) first_reads: FirstReads,
     pub(super) waiting_choices: WaitingChoices,
@@ -247,21 +252,12 @@ impl GroupServer {
     ) {
         let me = cx.me();
         match news {
-            MemberMessage::AskValues(asked) => {
-                if let Some(answer) = self.values.answer(&self.records, me.node, asked, &mut 0) {
-                    Self::send(cx, from, answer.without_numbers().write());
-                }
-            }
+            MemberMessage::AskValues(asked) => self.on_ask_own_values(cx, from, asked),
             MemberMessage::Values { asked, last, values } => {
                 let values = values.into_iter().map(|value| (0, value)).collect();
                 self.on_values(cx, from, vec![NodeValues { node: from, asked, last, values }]);
             }
-            MemberMessage::AskValuesOf(requests) => {
-                let answers = self.values.answers(&self.records, requests);
-                if !answers.is_empty() {
-                    Self::send(cx, from, MemberMessage::ValuesOf(answers).write());
-                }
-            }
+            MemberMessage::AskValuesOf(requests) => self.on_ask_values(cx, from, requests),
             MemberMessage::ValuesOf(values) => self.on_values(cx, from, values),
             MemberMessage::NewValues(values) => self.on_new_values(cx.now(), values),
 
@@ -686,6 +682,7 @@ impl GenServer for GroupServer {
             Info::Signal(Signal::Down { number, target, .. }) => {
                 if let Some(catch_up) = &mut self.catch_up {
                     catch_up.on_down(target.node(), number);
+                    self.fetches.forget(target.node());
                 }
                 self.lost_peers.on_down(target.node(), number);
                 self.on_process_end(cx, number);

@@ -12,7 +12,8 @@
 //! | Any other, within the first page | The first page |
 //! | Any other | Only the record's state, because another server may be sending a snapshot. If the version then stands still, a [`rewind`] and the first page. |
 //!
-//! Servers of all releases follow these answers.
+//! Servers of all releases follow these answers. While a snapshot progresses, its sender keeps the tombstones of the
+//! leaves since its first page, so that a snapshot which takes longer than their lifetime need not begin again.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -26,6 +27,8 @@ use crate::types::{Duration, Instant, NodeId};
 /// servers on slow links cannot keep undoing each other's pages.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_DOUBLINGS: u32 = 6;
+/// After this long without a request for the next page, a snapshot no longer keeps tombstones from expiring.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The snapshots that this server sends, by requester and owner.
 #[derive(Debug, Default)]
@@ -87,6 +90,20 @@ impl Transfers {
             room = room.saturating_sub(page.changes.len());
         }
         (parts, false)
+    }
+
+    /// For each record that is being sent, the version after which its snapshots need the tombstones.
+    pub(super) fn needed_tombstones(&self, now: Instant) -> OrderedMap<NodeId, u64> {
+        let mut needed = OrderedMap::new();
+        for ((_, owner), transfer) in self.0.iter() {
+            if let Stage::Sending { first_version, after, .. } = transfer.stage
+                && now.since(transfer.since) <= IDLE_TIMEOUT
+            {
+                let version = needed.entry(*owner).or_insert(u64::MAX);
+                *version = first_version.max(after).min(*version);
+            }
+        }
+        needed
     }
 
     /// Forgets the transfers that have long been idle.

@@ -5,4 +5,5 @@ mod any_member;
 mod client_server;
 mod endpoints;
 mod followers;
+mod slow_links;
 mod slow_receivers;

@@ -21,6 +21,7 @@ use crate::interface::ProcessAct;
 use crate::processes::behaviour::{ServerProcess, ServerRef};
 use crate::processes::testing::{name, process};
 use crate::processes::{Effect, Solo};
+use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant};
 
 fn at(seconds: u64) -> Instant {
@@ -133,8 +134,8 @@ fn a_silent_node_is_lost_after_three_minutes() {
     catch_up(at(0), &one, &mut other);
 
     let me = NodeId::from_u64(2);
-    assert_eq!(other.expire(at(180), me), []);
-    assert_eq!(other.expire(at(181), me), [change("a", process(1, 7), false)]);
+    assert_eq!(other.expire(at(180), me, &OrderedMap::new()), []);
+    assert_eq!(other.expire(at(181), me, &OrderedMap::new()), [change("a", process(1, 7), false)]);
 }
 
 #[test]
@@ -149,7 +150,7 @@ fn a_server_that_missed_pruned_changes_gets_the_whole_record() {
     one.change(at(1), &change("a", process(1, 7), false));
     one.change(at(1), &change("b", process(1, 9), true));
     // By now, the owner has pruned the tombstone of the leave.
-    one.expire(at(700), me);
+    one.expire(at(700), me, &OrderedMap::new());
 
     let part = &answer(&one, &other).0[0];
     assert!(part.anew);

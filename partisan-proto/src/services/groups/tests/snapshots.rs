@@ -9,27 +9,27 @@ use crate::processes::Actor;
 use crate::processes::behaviour::Report;
 use crate::processes::overview::Overview;
 
-const OWNER: NodeId = NodeId::from_u64(5);
+pub(super) const OWNER: NodeId = NodeId::from_u64(5);
 const REQUESTER: NodeId = NodeId::from_u64(2);
-const PAGE: u64 = MAX_CHANGES as u64;
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const PAGE: u64 = MAX_CHANGES as u64;
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// A time at which the tombstones of the time zero have expired.
-const OLD: u64 = 700;
+pub(super) const OLD: u64 = 700;
 
 /// An owner with this many members.
-fn owner(members: u64) -> Records {
+pub(super) fn owner(members: u64) -> Records {
     let mut owner = records(5);
     (0..members).for_each(|serial| _ = owner.change(at(0), &change("a", process(5, serial), true)));
     owner
 }
 
 /// Lets members leave, and their tombstones expire.
-fn leave_long_ago(owner: &mut Records, serials: &[u64]) {
+pub(super) fn leave_long_ago(owner: &mut Records, serials: &[u64]) {
     serials.iter().for_each(|it| _ = owner.change(at(0), &change("a", process(5, *it), false)));
-    owner.expire(at(OLD), OWNER);
+    owner.expire(at(OLD), OWNER, &OrderedMap::new());
 }
 
-fn read_news(payload: &[u8]) -> Option<GroupNews> {
+pub(super) fn read_news(payload: &[u8]) -> Option<GroupNews> {
     postcard::from_bytes(crate::processes::envelope::as_cast(payload)?).ok()
 }
 

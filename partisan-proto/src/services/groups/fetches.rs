@@ -1,0 +1,342 @@
+//! The requests for changes and values whose answers may still be queued on a slow link.
+//!
+//! An answer can be a page of 60 kB, and a copy behind its own original only doubles the backlog. So
+//! the timers of the [catch-up](super::catch_up) and of [repairs](super::repair) repeat a request only
+//! if its answer is known to be missing:
+//!
+//! - While a server has not answered, it gets a *probe* in place of a request for the same data. That is a
+//!   comparison of no records, whose answer is empty. A server answers in FIFO order, so an answer to the
+//!   probe proves that nothing older is in flight. The deferred request follows at once.
+//! - The server that is sending a long record is its *source*. No other server is asked for that data
+//!   until the next page is overdue.
+//! - Servers of 0.1.1 send no empty answers. Unless a server is known to send them, its requests count as
+//!   lost after a backoff.
+//!
+//! Answers do not name their requests, so each is matched with the oldest request that it fits. After a loss, that
+//! can cost a further probe, but repeats no data.
+
+use alloc::collections::VecDeque;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::{GroupNews, GroupServer};
+use crate::processes::ActorContext;
+use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::{Duration, Instant, NodeId};
+
+/// The bounds of the time after which a page is overdue. Between them, it is three times what the last
+/// answer took.
+pub(super) const MIN_PAGE_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_PAGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The bounds of the interval between probes. Between them, it is a quarter of the time that the
+/// server has been silent.
+const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// The first backoff for a server before 0.1.3.
+const MIN_BACKOFF: Duration = Duration::from_millis(200);
+/// The first backoff for a server of an unknown release. It leaves a catch-up time for a second request.
+const UNKNOWN_RELEASE_BACKOFF: Duration = Duration::from_secs(2);
+/// It is shorter than the interval of the periodic comparisons, because they carry heartbeats.
+const MAX_BACKOFF: Duration = Duration::from_secs(8);
+/// After this long without an answer, a request is forgotten.
+const REQUEST_TTL: Duration = Duration::from_secs(60);
+
+/// The unanswered requests of this server.
+#[derive(Debug, Default)]
+pub(super) struct Fetches {
+    by_server: OrderedMap<NodeId, Responder>,
+    /// The source of each long record or list of values, and when its page is overdue.
+    sources: OrderedMap<Subject, (NodeId, Instant)>,
+}
+
+impl Fetches {
+    /// The server whose answer may already be bringing what `server` would be asked for.
+    pub(super) fn busy_server(
+        &self,
+        now: Instant,
+        server: NodeId,
+        subject: Subject,
+    ) -> Option<NodeId> {
+        if self.by_server.get(&server).is_some_and(|it| it.is_answering(subject)) {
+            return Some(server);
+        }
+
+        let in_time = |&(source, due): &(NodeId, Instant)| (now < due).then_some(source);
+        match subject {
+            // It carries heartbeats, which must not wait for another server.
+            Subject::Exchange => None,
+            Subject::All => {
+                let overlapping = self.sources.iter().filter(|(it, _)| it.overlaps(subject));
+                overlapping.map(|(_, source)| source).find_map(in_time)
+            }
+            _ => self.sources.get(&subject).and_then(in_time),
+        }
+    }
+
+    /// Records a request. `subjects` must be sorted.
+    pub(super) fn on_request(&mut self, now: Instant, server: NodeId, subjects: Vec<Subject>) {
+        let responder = self.by_server.entry(server).or_default();
+        responder.requests.push_back(Request { subjects, sent_at: now });
+    }
+
+    /// Makes a server the source of some data, until it answers or its page is overdue.
+    pub(super) fn set_source(&mut self, now: Instant, server: NodeId, subject: Subject) {
+        self.sources.insert(subject, (server, now + self.page_timeout(server)));
+    }
+
+    pub(super) fn clear_source(&mut self, subject: Subject) {
+        self.sources.remove(&subject);
+    }
+
+    /// The time after which a page from this server is overdue.
+    pub(super) fn page_timeout(&self, server: NodeId) -> Duration {
+        let answer_time = self.by_server.get(&server).map_or(Duration::ZERO, |it| it.answer_time);
+        (3 * answer_time).clamp(MIN_PAGE_TIMEOUT, MAX_PAGE_TIMEOUT)
+    }
+
+    /// Whether an empty answer from this server could be the answer to a probe.
+    pub(super) fn is_probing(&self, server: NodeId) -> bool {
+        self.by_server.get(&server).is_some_and(|it| it.requests.iter().any(Request::is_probe))
+    }
+
+    /// Keeps a request until the server has answered the earlier ones for the same data.
+    pub(super) fn defer(&mut self, server: NodeId, subject: Subject) {
+        self.by_server.entry(server).or_default().deferred.insert(subject);
+    }
+
+    /// Drops a deferred request. Returns whether there was one.
+    pub(super) fn cancel(&mut self, server: NodeId, subject: Subject) -> bool {
+        self.by_server.get_mut(&server).is_some_and(|it| it.deferred.remove(&subject))
+    }
+
+    /// Takes the deferred requests that no longer have to wait, in ascending order. If a comparison of all records
+    /// is among them, those for changes stay, because it may bring these.
+    pub(super) fn take_resumed(&mut self, server: NodeId) -> Vec<Subject> {
+        let Some(responder) = self.by_server.get_mut(&server) else { return Vec::new() };
+        let mut resumed = Vec::new();
+        for subject in responder.deferred.iter().copied() {
+            let is_covered = resumed.first().is_some_and(|first: &Subject| first.overlaps(subject));
+            if !is_covered && !responder.is_answering(subject) {
+                resumed.push(subject);
+            }
+        }
+        resumed.iter().for_each(|subject| _ = responder.deferred.remove(subject));
+        resumed
+    }
+
+    /// Ends the request that an answer fits, and all older ones. Returns when that request was sent.
+    pub(super) fn on_answer(
+        &mut self,
+        now: Instant,
+        server: NodeId,
+        release: Release,
+        answer: Answer,
+    ) -> Option<Instant> {
+        let responder = self.by_server.get_mut(&server)?;
+        responder.answers_probes |= answer == Answer::Empty;
+        // A request that only seemed lost has been answered twice, and the next one is still in flight.
+        if answer == Answer::Duplicate && responder.backoff(release).is_some() {
+            return None;
+        }
+
+        let position = responder.requests.iter().position(|request| request.fits(answer))?;
+        let request = responder.requests.drain(..=position).next_back()?;
+        if answer != Answer::Empty {
+            // The server has written this answer after whatever prompted the deferred request.
+            if matches!(request.subjects[..], [Subject::Exchange | Subject::All]) {
+                responder.deferred.remove(&Subject::All);
+            }
+            responder.answer_time = now.since(request.sent_at) + responder.waited;
+            responder.waited = Duration::ZERO;
+        }
+
+        self.sources.retain(|it, (source, _)| *source != server || responder.is_answering(*it));
+        Some(request.sent_at)
+    }
+
+    /// Forgets a server whose session has begun or ended, so that its earlier answers will not come.
+    pub(super) fn forget(&mut self, server: NodeId) {
+        if self.by_server.remove(&server).is_some() {
+            self.sources.retain(|_, (source, _)| *source != server);
+        }
+    }
+
+    /// Forgets the servers that owe no answer, or have owed one for [`REQUEST_TTL`].
+    pub(super) fn expire(&mut self, now: Instant) {
+        let is_recent = |request: &Request| now.since(request.sent_at) < REQUEST_TTL;
+        self.by_server.retain(|_, responder| responder.requests.front().is_some_and(is_recent));
+        self.sources.retain(|_, (source, _)| self.by_server.contains_key(source));
+    }
+
+    /// Takes the requests to a server for lost if their backoff has passed.
+    fn give_up_if_due(&mut self, now: Instant, server: NodeId, release: Release) {
+        let Some(responder) = self.by_server.get_mut(&server) else { return };
+        let Some(age) = responder.age(now) else { return };
+        if responder.backoff(release).is_some_and(|backoff| age >= backoff) {
+            responder.waited = (responder.waited + age).min(MAX_BACKOFF);
+            responder.requests.clear();
+            self.sources.retain(|_, (source, _)| *source != server);
+        }
+    }
+
+    /// Whether a server needs a probe: none follows its last request, or that probe may have been lost.
+    fn needs_probe(&self, now: Instant, server: NodeId) -> bool {
+        let Some(responder) = self.by_server.get(&server) else { return false };
+        let age = responder.age(now).unwrap_or_default();
+        let interval = (age / 4).clamp(MIN_PROBE_INTERVAL, MAX_PROBE_INTERVAL);
+        let last = responder.requests.back();
+        last.is_some_and(|last| !last.is_probe() || now.since(last.sent_at) >= interval)
+    }
+}
+
+impl GroupServer {
+    /// Like [`Fetches::busy_server`], and probes that server.
+    pub(super) fn probe_if_busy(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        server: NodeId,
+        subject: Subject,
+    ) -> Option<NodeId> {
+        let now = cx.now();
+        self.fetches.give_up_if_due(now, server, self.release_of(server));
+        let busy = self.fetches.busy_server(now, server, subject)?;
+
+        if self.release_of(busy) != Release::Early && self.fetches.needs_probe(now, busy) {
+            let from = cx.me().node;
+            let probe = GroupNews::Compare { from, known: vec![], all: false, mutual: false };
+            self.fetches.on_request(now, busy, vec![]);
+            Self::send(cx, busy, probe.write());
+        }
+        Some(busy)
+    }
+
+    /// Sends the requests that have waited for an answer of this server.
+    pub(super) fn resume_requests(&mut self, cx: &mut ActorContext<'_>, server: NodeId) {
+        let mut subjects = self.fetches.take_resumed(server);
+        match subjects.first() {
+            Some(Subject::Exchange) => self.exchange_all(cx, server),
+            Some(Subject::All) => self.request_all(cx, server),
+            _ => {}
+        }
+        subjects.retain(|subject| self.is_missing(*subject));
+        self.request_missing(cx, server, subjects);
+    }
+
+    pub(super) fn release_of(&self, server: NodeId) -> Release {
+        match self.records.state(server) {
+            _ if self.records.can_gossip(server) => Release::Recent,
+            // The announcement would have been the first change.
+            Some(state) if state.version > 0 => Release::Early,
+            _ => Release::Unknown,
+        }
+    }
+}
+
+/// What a request asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Subject {
+    /// The changes of all records, and a request in return if the other server is behind.
+    Exchange,
+    /// The changes of all records.
+    All,
+    /// The changes of this node's record.
+    Changes(NodeId),
+    /// The values of this node's members.
+    Values(NodeId),
+}
+
+impl Subject {
+    /// Whether both could draw the same page.
+    fn overlaps(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Values(_), _) | (_, Self::Values(_)) | (Self::Changes(_), Self::Changes(_)) => {
+                self == other
+            }
+            _ => true,
+        }
+    }
+}
+
+/// What an answer contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// Nothing, so it may answer a probe.
+    Empty,
+    /// Changes or heartbeats.
+    Records,
+    /// Only changes that this server already has.
+    Duplicate,
+    /// Values, which begin with those of this node.
+    Values(NodeId),
+}
+
+/// What this server knows about the release of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Release {
+    /// It is before 0.1.3.
+    Early,
+    Recent,
+    /// Its own record has not arrived.
+    Unknown,
+}
+
+/// A server that has been asked.
+#[derive(Debug, Default)]
+struct Responder {
+    /// The unanswered requests and probes, oldest first.
+    requests: VecDeque<Request>,
+    deferred: OrderedSet<Subject>,
+    /// How long the last answer took that was not empty.
+    answer_time: Duration,
+    /// For how long the requests since then had been unanswered when they were taken for lost.
+    waited: Duration,
+    /// Whether it has sent an empty answer.
+    answers_probes: bool,
+}
+
+impl Responder {
+    fn is_answering(&self, subject: Subject) -> bool {
+        self.requests.iter().any(|request| request.covers(subject))
+    }
+
+    /// The age of the oldest request that is no probe.
+    fn age(&self, now: Instant) -> Option<Duration> {
+        self.requests.iter().find(|it| !it.is_probe()).map(|it| now.since(it.sent_at))
+    }
+
+    /// The age at which a request counts as lost. `None` if a probe can tell.
+    fn backoff(&self, release: Release) -> Option<Duration> {
+        let first = match release {
+            Release::Early => MIN_BACKOFF,
+            Release::Unknown if !self.answers_probes => UNKNOWN_RELEASE_BACKOFF,
+            _ => return None,
+        };
+        Some((first + self.waited).max(3 * self.answer_time).min(MAX_BACKOFF))
+    }
+}
+
+#[derive(Debug)]
+struct Request {
+    /// Either all or none of them are about values. They are sorted, and a probe has none.
+    subjects: Vec<Subject>,
+    sent_at: Instant,
+}
+
+impl Request {
+    const fn is_probe(&self) -> bool {
+        self.subjects.is_empty()
+    }
+
+    fn covers(&self, subject: Subject) -> bool {
+        self.subjects.first().is_some_and(|first| first.overlaps(subject))
+            || self.subjects.binary_search(&subject).is_ok()
+    }
+
+    fn fits(&self, answer: Answer) -> bool {
+        match answer {
+            Answer::Empty => self.is_probe() || self.covers(Subject::All),
+            Answer::Records | Answer::Duplicate => self.covers(Subject::All),
+            Answer::Values(owner) => self.covers(Subject::Values(owner)),
+        }
+    }
+}
