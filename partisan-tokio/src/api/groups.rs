@@ -156,8 +156,9 @@ impl Node {
     /// processes is then soon asked to exit: see [`partisan_proto::processes::groups`].
     ///
     /// A node that has just started or joined first synchronizes the names with its cluster. It
-    /// waits up to [`NAME_PATIENCE`] for unresponsive peers, or 1.5 times that on slow links. A
-    /// node that is still looking for its cluster first waits up to [`NAME_PATIENCE`] for a
+    /// waits up to [`NAME_PATIENCE`] for unresponsive peers, or 1.5 times that at a high latency,
+    /// and for as long as new pages of names and members keep arriving.
+    /// A node that is still looking for its cluster first waits up to [`NAME_PATIENCE`] for a
     /// session. If you drop the future during that first wait, nothing is registered. If you drop
     /// it later, the name may be registered, and [`Node::unregister_in_cluster`] frees it.
     ///

@@ -7,7 +7,8 @@
 //! it the known versions of records, and get the missing changes back.
 //!
 //! Each page with new changes restarts the timeout, so the wait lasts as long as a slow link needs. A
-//! repeated page does not, because a server before 0.1.10 can repeat one forever.
+//! repeated page does not, because a server before 0.1.10 can repeat one forever. While the page after
+//! a new one is outstanding, broadcasts restart the timeout too, because it may be queued behind them.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -24,6 +25,7 @@ use crate::types::{Duration, Incarnation, Instant, NodeId, Serial};
 
 /// How long a new server waits for unresponsive peers before it serves cluster names anyway, as it
 /// would during a network partition. It waits up to half as long again if the round trip exceeds 150 ms.
+/// The time restarts with each page of new names and members, so a slow link can take as long as it needs.
 #[doc(alias = "name timeout")]
 pub const NAME_PATIENCE: Duration = Duration::from_secs(3);
 /// How long a server waits if a peer runs no group server. By then the servers behind that peer
@@ -36,6 +38,8 @@ const JOIN_TIME: Duration = Duration::from_millis(200);
 const TICK: Duration = Duration::from_millis(20);
 /// How long the server waits for an answer before it [probes](super::fetches) the peer or asks again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// For how long after a page the broadcasts that arrive can explain why the next one has not.
+const MAX_QUEUE_TIME: Duration = Duration::from_secs(60);
 /// The maximum number of requests that wait. Further ones get [`GroupReply::Full`].
 pub const MAX_WAITING: usize = 1 << 16;
 
@@ -46,6 +50,8 @@ pub(super) struct CatchUp {
     since: Instant,
     /// How much longer the timeout is, because the last page was slow.
     extension: Duration,
+    /// The peer whose last answer was a new page, and when that arrived.
+    last_page: Option<(NodeId, Instant)>,
     awaited: OrderedMap<NodeId, Peer>,
     /// How many peers were asked for all records, and have answered or still may.
     full_requests: usize,
@@ -87,6 +93,7 @@ impl CatchUp {
         Self {
             since: now,
             extension: Duration::ZERO,
+            last_page: None,
             awaited: OrderedMap::new(),
             full_requests: 0,
             expects_peer: false,
@@ -121,6 +128,7 @@ impl CatchUp {
     }
 
     fn remove(&mut self, cx: &mut ActorContext<'_>, node: NodeId) -> Option<Peer> {
+        self.on_no_page(node);
         let peer = self.awaited.remove(&node)?;
         peer.monitor.into_iter().for_each(|monitor| cx.demonitor(monitor));
         Some(peer)
@@ -137,9 +145,23 @@ impl CatchUp {
     }
 
     /// Restarts the timeout, so that it leaves time to ask other peers if the next page is overdue.
-    pub(super) fn on_page(&mut self, now: Instant, page_timeout: Duration) {
+    pub(super) fn on_page(&mut self, now: Instant, node: NodeId, page_timeout: Duration) {
         self.since = now;
         self.extension = page_timeout.saturating_sub(MIN_PAGE_TIMEOUT);
+        self.last_page = Some((node, now));
+    }
+
+    /// Notes that no further page of this peer is in flight.
+    pub(super) fn on_no_page(&mut self, node: NodeId) {
+        self.last_page.take_if(|(source, _)| *source == node);
+    }
+
+    /// Restarts the timeout if a page may be queued behind this broadcast of changes or values. A neighbor's cache
+    /// replays those of the last minutes to a joining node.
+    pub(super) fn on_broadcast(&mut self, now: Instant) {
+        if self.last_page.is_some_and(|(_, at)| now.since(at) < MAX_QUEUE_TIME) {
+            self.since = now;
+        }
     }
 
     /// Asks a peer again at the next tick, because a probe has shown that no answer is in flight.

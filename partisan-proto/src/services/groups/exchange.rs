@@ -313,6 +313,10 @@ impl GroupServer {
         let state = part.state;
         let node = state.node;
         let is_new = self.records.state(node).is_none_or(|known| known.server < part.state.server);
+        if let Some(catch_up) = self.catch_up.as_mut().filter(|_| !part.changes.is_empty()) {
+            catch_up.on_broadcast(cx.now());
+        }
+
         self.apply(cx, part);
         self.repair_if_due(cx, node);
         self.detect(cx, Input::Heartbeat(state));
@@ -536,7 +540,7 @@ impl GroupServer {
         }
 
         // The sender of a probe asks again only for what is missing.
-        if known.is_empty() && !all {
+        if !all && known.iter().all(|state| state.node == from) {
             self.sent_changes.forget(from);
             self.sent_values.forget(from);
         }
@@ -623,11 +627,7 @@ impl GroupServer {
 
         let now = cx.now();
         let has_new_changes = self.records.lacks_changes(&known);
-        let answer = match parts.iter().any(|part| !part.changes.is_empty()) {
-            true if !has_new_changes => Answer::Duplicate,
-            false if parts.is_empty() => Answer::Empty,
-            _ => Answer::Records,
-        };
+        let answer = Answer::of(cx.me().node, &parts, has_new_changes);
         let asked_at = self.fetches.on_answer(now, from, self.release_of(from), answer);
 
         // A rewind is meant for a replica that stands still, and would undo the pages of another server.
@@ -646,12 +646,13 @@ impl GroupServer {
         }
         self.detect(cx, Input::Gossip);
 
-        let page_timeout = self.fetches.page_timeout(from);
+        let timeout = self.fetches.page_timeout(from);
         let is_idle = self.fetches.busy_server(now, from, Subject::Exchange).is_none();
         match &mut self.catch_up {
             Some(catch_up) if is_complete => catch_up.on_compared(cx, from),
-            Some(catch_up) if progress == Progress::Page => catch_up.on_page(now, page_timeout),
-            Some(catch_up) if answer == Answer::Empty && is_idle => catch_up.on_lost(now, from),
+            Some(catch_up) if progress == Progress::Page => catch_up.on_page(now, from, timeout),
+            Some(catch_up) if answer != Answer::Empty => catch_up.on_no_page(from),
+            Some(catch_up) if is_idle => catch_up.on_lost(now, from),
             _ => {}
         }
 

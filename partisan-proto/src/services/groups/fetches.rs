@@ -9,8 +9,9 @@
 //!   probe proves that nothing older is in flight. The deferred request follows at once.
 //! - The server that is sending a long record is its *source*. No other server is asked for that data
 //!   until the next page is overdue.
-//! - Servers of 0.1.1 send no empty answers. Unless a server is known to send them, its requests count as
-//!   lost after a backoff.
+//! - Servers of 0.1.1 send no empty answers. So a server before 0.1.3 gets no probes, and a request to it counts as
+//!   lost after a backoff. While the release of a silent server is unknown, the probes ask it for this node's own
+//!   heartbeat, which every release sends.
 //!
 //! Answers do not name their requests, so each is matched with the oldest request that it fits. After a loss, that
 //! can cost a further probe, but repeats no data.
@@ -19,7 +20,7 @@ use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::{GroupNews, GroupServer};
+use super::{GroupNews, GroupServer, RecordPart, RecordState};
 use crate::processes::ActorContext;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, NodeId};
@@ -32,10 +33,10 @@ const MAX_PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// server has been silent.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// After this long without an answer, a server of an unknown release may be one that ignores empty probes.
+const EMPTY_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first backoff for a server before 0.1.3.
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
-/// The first backoff for a server of an unknown release. It leaves a catch-up time for a second request.
-const UNKNOWN_RELEASE_BACKOFF: Duration = Duration::from_secs(2);
 /// It is shorter than the interval of the periodic comparisons, because they carry heartbeats.
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 /// After this long without an answer, a request is forgotten.
@@ -133,9 +134,8 @@ impl Fetches {
         answer: Answer,
     ) -> Option<Instant> {
         let responder = self.by_server.get_mut(&server)?;
-        responder.answers_probes |= answer == Answer::Empty;
         // A request that only seemed lost has been answered twice, and the next one is still in flight.
-        if answer == Answer::Duplicate && responder.backoff(release).is_some() {
+        if answer == Answer::Duplicate && release == Release::Early {
             return None;
         }
 
@@ -168,24 +168,25 @@ impl Fetches {
         self.sources.retain(|_, (source, _)| self.by_server.contains_key(source));
     }
 
-    /// Takes the requests to a server for lost if their backoff has passed.
-    fn give_up_if_due(&mut self, now: Instant, server: NodeId, release: Release) {
+    /// Takes the requests to a server before 0.1.3 for lost if their backoff has passed.
+    fn give_up_if_due(&mut self, now: Instant, server: NodeId) {
         let Some(responder) = self.by_server.get_mut(&server) else { return };
         let Some(age) = responder.age(now) else { return };
-        if responder.backoff(release).is_some_and(|backoff| age >= backoff) {
+        if age >= responder.backoff() {
             responder.waited = (responder.waited + age).min(MAX_BACKOFF);
             responder.requests.clear();
             self.sources.retain(|_, (source, _)| *source != server);
         }
     }
 
-    /// Whether a server needs a probe: none follows its last request, or that probe may have been lost.
-    fn needs_probe(&self, now: Instant, server: NodeId) -> bool {
-        let Some(responder) = self.by_server.get(&server) else { return false };
-        let age = responder.age(now).unwrap_or_default();
+    /// For how long a server has owed an answer, if it needs a probe: none follows its last request, or that
+    /// probe may have been lost.
+    fn silence_to_probe(&self, now: Instant, server: NodeId) -> Option<Duration> {
+        let responder = self.by_server.get(&server)?;
+        let age = responder.age(now)?;
         let interval = (age / 4).clamp(MIN_PROBE_INTERVAL, MAX_PROBE_INTERVAL);
-        let last = responder.requests.back();
-        last.is_some_and(|last| !last.is_probe() || now.since(last.sent_at) >= interval)
+        let last = responder.requests.back()?;
+        (!last.is_probe() || now.since(last.sent_at) >= interval).then_some(age)
     }
 }
 
@@ -198,16 +199,30 @@ impl GroupServer {
         subject: Subject,
     ) -> Option<NodeId> {
         let now = cx.now();
-        self.fetches.give_up_if_due(now, server, self.release_of(server));
+        if self.release_of(server) == Release::Early {
+            self.fetches.give_up_if_due(now, server);
+        }
         let busy = self.fetches.busy_server(now, server, subject)?;
-
-        if self.release_of(busy) != Release::Early && self.fetches.needs_probe(now, busy) {
-            let from = cx.me().node;
-            let probe = GroupNews::Compare { from, known: vec![], all: false, mutual: false };
-            self.fetches.on_request(now, busy, vec![]);
-            Self::send(cx, busy, probe.write());
+        if let Some(silence) = self.fetches.silence_to_probe(now, busy) {
+            self.probe(cx, busy, silence);
         }
         Some(busy)
+    }
+
+    fn probe(&mut self, cx: &mut ActorContext<'_>, server: NodeId, silence: Duration) {
+        let from = cx.me().node;
+        let own = match self.release_of(server) {
+            Release::Early => return,
+            Release::Unknown if silence >= EMPTY_PROBE_TIMEOUT => self.records.state(from),
+            _ => None,
+        };
+        let known = Vec::from_iter(own.map(|own| RecordState { beat: 0, ..own }));
+        self.fetches.on_request(cx.now(), server, vec![]);
+        Self::send(
+            cx,
+            server,
+            GroupNews::Compare { from, known, all: false, mutual: false }.write(),
+        );
     }
 
     /// Sends the requests that have waited for an answer of this server.
@@ -260,7 +275,7 @@ impl Subject {
 /// What an answer contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// Nothing, so it may answer a probe.
+    /// Nothing about other nodes, so it may answer a probe.
     Empty,
     /// Changes or heartbeats.
     Records,
@@ -268,6 +283,17 @@ pub(super) enum Answer {
     Duplicate,
     /// Values, which begin with those of this node.
     Values(NodeId),
+}
+
+impl Answer {
+    /// Classifies the answer to a comparison of the node `me`.
+    pub(super) fn of(me: NodeId, parts: &[RecordPart], has_new_changes: bool) -> Self {
+        match parts.iter().any(|part| !part.changes.is_empty()) {
+            true if !has_new_changes => Self::Duplicate,
+            false if parts.iter().all(|part| part.state.node == me) => Self::Empty,
+            _ => Self::Records,
+        }
+    }
 }
 
 /// What this server knows about the release of another.
@@ -290,8 +316,6 @@ struct Responder {
     answer_time: Duration,
     /// For how long the requests since then had been unanswered when they were taken for lost.
     waited: Duration,
-    /// Whether it has sent an empty answer.
-    answers_probes: bool,
 }
 
 impl Responder {
@@ -304,14 +328,9 @@ impl Responder {
         self.requests.iter().find(|it| !it.is_probe()).map(|it| now.since(it.sent_at))
     }
 
-    /// The age at which a request counts as lost. `None` if a probe can tell.
-    fn backoff(&self, release: Release) -> Option<Duration> {
-        let first = match release {
-            Release::Early => MIN_BACKOFF,
-            Release::Unknown if !self.answers_probes => UNKNOWN_RELEASE_BACKOFF,
-            _ => return None,
-        };
-        Some((first + self.waited).max(3 * self.answer_time).min(MAX_BACKOFF))
+    /// The age at which a request counts as lost, if no probe can tell.
+    fn backoff(&self) -> Duration {
+        (MIN_BACKOFF + self.waited).max(3 * self.answer_time).min(MAX_BACKOFF)
     }
 }
 

@@ -49,6 +49,10 @@
 //! *snapshot*: the whole record, in pages of 1,024 changes. It keeps its members meanwhile, and drops those
 //! that the pages omit. A server asks for the next page only after progress, and otherwise backs off.
 //!
+//! On a slow link, a page may be queued for seconds. So a server whose request is unanswered sends a small
+//! probe, and repeats the request only if the probe's answer arrives without the page. It fetches a long
+//! record from one peer at a time, and turns to another one when a page is overdue.
+//!
 //! **Invariants, and why replicas converge.**
 //!
 //! - Each record has a single writer, and replicas apply its changes in order. So there are no
@@ -100,7 +104,10 @@
 //! A server that has just started, or whose node was isolated, first catches up with all connected
 //! nodes. Requests about unknown names wait meanwhile, so that a new node does not take the name of
 //! a running process. They wait for [`NAME_PATIENCE`] if a peer does not answer or no member is
-//! connected, and for one second if a peer runs no group server.
+//! connected, and for one second if a peer runs no group server. Each page with new changes restarts
+//! that timeout, and a slow page lengthens it, so the requests wait as long as the link needs. A
+//! repeated page does neither. For up to a minute, the requests also wait for a further page that may be
+//! queued behind broadcasts. A peer whose first page takes longer than the timeout counts as silent.
 //!
 //! **No name is reserved.** The library's own groups and cluster names never collide with the
 //! application's, even if they have the same text. [`ProcessName::escape`] turns any text into a
@@ -121,8 +128,9 @@
 //!
 //! # Names, and limits on each node
 //!
-//! - **A new or reconnected node catches up first**, for at most 3 s (4.5 s on slow links), before
-//!   it answers about names.
+//! - **A new or reconnected node catches up first**, before it answers about names. It waits 3 s for
+//!   silent peers (4.5 s at a high latency), and longer while new pages arrive. A request about a name
+//!   times out after an hour.
 //! - **A group's name** is any text of at most 255 bytes. `Group::name` and `Node::groups` may show
 //!   it escaped, which `ProcessName::unescape` reverses.
 //! - **Limits.** A node has at most 1,048,576 group memberships and names, as many watches, and

@@ -355,6 +355,10 @@ impl GroupServer {
 
     /// Applies the values that their owner has broadcast.
     pub(super) fn on_new_values(&mut self, now: Instant, values: NodeValues) {
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.on_broadcast(now);
+        }
+
         let node = values.node;
         if self.apply_values(values) {
             let expects_more = true;

@@ -102,8 +102,7 @@ fn names_wait_for_a_directory_that_needs_twenty_seconds() {
         free?;
         assert_eq!(holder?, Some(pair.holder.id()));
         assert!((20 * SECOND..30 * SECOND).contains(&joined_at.elapsed()));
-        // The first page is slower than the backoff for a peer whose release is still unknown.
-        assert!(pages.load(Relaxed) <= PAGES + 1, "{pages:?}");
+        assert_eq!(pages.load(Relaxed), PAGES);
         Ok(())
     });
 }
