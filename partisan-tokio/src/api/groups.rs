@@ -158,9 +158,9 @@ impl Node {
     /// processes is then soon asked to exit: see [`partisan_proto::processes::groups`].
     ///
     /// A node that has just started or joined first synchronizes the names with its cluster. It
-    /// waits up to [`NAME_PATIENCE`] for unresponsive peers, or 1.5 times that on slow links. A
-    /// node that is still looking for its cluster first waits up to [`NAME_PATIENCE`] for a
-    /// session.
+    /// waits up to [`NAME_PATIENCE`] for unresponsive peers, or 1.5 times that at a high latency,
+    /// and for as long as new pages of names and members keep arriving. A node that is still
+    /// looking for its cluster first waits up to [`NAME_PATIENCE`] for a session.
     ///
     /// # Cancel safety
     /// If the future is dropped while the node waits for its first session, nothing is registered.
