@@ -1,5 +1,7 @@
 //! The settings of a service under each built-in manager.
 
+use std::ops::Range;
+
 /// The first machines are the contacts, and the servers of a star.
 pub(crate) const SERVERS: usize = 2;
 pub(crate) const MANAGERS: [Manager; 5] =
@@ -22,20 +24,31 @@ impl Manager {
 
     /// The settings file of the machine with this number.
     pub(crate) fn settings(self, number: usize, roster: bool) -> String {
-        let (table, contacts) = match self {
-            Self::Mesh => ("pluggable", SERVERS),
-            Self::HyParView => ("hyparview", SERVERS),
-            Self::Scamp => ("pluggable.strategy.scamp-v2", SERVERS),
-            Self::Star => ("client-server", SERVERS),
-            Self::Static => ("static", number),
+        let join =
+            Vec::from_iter(self.contacts(number).map(|it| format!("10.0.0.{}:9000", it + 1)));
+        format!("join = {join:?}\n{}", self.node_settings(number, roster))
+    }
+
+    /// The machines that the one with this number joins.
+    pub(crate) fn contacts(self, number: usize) -> Range<usize> {
+        0..if self == Self::Static { number } else { SERVERS }
+    }
+
+    /// Like [`Manager::settings`], for a plain node, which joins nobody by itself.
+    pub(crate) fn node_settings(self, number: usize, roster: bool) -> String {
+        let table = match self {
+            Self::Mesh => "pluggable",
+            Self::HyParView => "hyparview",
+            Self::Scamp => "pluggable.strategy.scamp-v2",
+            Self::Star => "client-server",
+            Self::Static => "static",
         };
-        let join = Vec::from_iter((0..contacts).map(|it| format!("10.0.0.{}:9000", it + 1)));
         let role = if number < SERVERS { "server" } else { "client" };
         // The clients of a star are behind NAT.
         let is_hidden = self == Self::Star && number >= SERVERS;
         let advertise = if is_hidden { "advertise = ['192.0.2.15:9000']" } else { "" };
         format!(
-            "{advertise}\ntags = ['{role}']\njoin = {join:?}\nconfig.roster = {roster}\n[config.manager.{table}]"
+            "{advertise}\ntags = ['{role}']\nconfig.roster = {roster}\n[config.manager.{table}]"
         )
     }
 }

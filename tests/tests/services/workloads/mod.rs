@@ -41,10 +41,13 @@
 //! `gray` judges the service while one link or host is bad.
 //!
 //! `aged` puts an old, large cluster through faults that last for up to a day. See its module docs.
+//!
+//! `limited` compares what an exchange costs with and without a limit on its link.
 
 mod aged;
 mod everything;
 mod gray;
 mod healthy;
+mod limited;
 mod production;
 mod wide;
