@@ -12,6 +12,10 @@ use crate::types::ordered::OrderedMap;
 
 /// A soft limit on the size of a batch, in bytes. The last change may exceed it.
 const MAX_BATCH_BYTES: usize = 32 << 10;
+/// The same limit for a batch whose changes were sent before, and may still be queued.
+const MAX_REPEAT_BYTES: usize = 512;
+/// Changes of more than this many bytes are *large*: they are not repeated in a round.
+const LARGE_BYTES: usize = 2 << 10;
 
 /// The compacted log. It holds one entry per topic, one for the topic's latest overflow policy, and
 /// a tombstone for each removal that some server may not know yet. Servers apply it in order, so a
@@ -65,6 +69,10 @@ impl Changes {
         }
         let batch = Batch { after: known, last, has_more, changes };
         is_next.then_some((batch, policies))
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.bytes() > LARGE_BYTES
     }
 
     /// The approximate encoded size, in bytes.
@@ -133,10 +141,28 @@ impl Interests {
 
     /// The next changes, as many as fit into a batch.
     pub(super) fn changes(&self, after: u64) -> Changes {
+        self.changes_within(after, MAX_BATCH_BYTES)
+    }
+
+    /// The first few of the next changes, which are cheap to repeat.
+    pub(super) fn first_changes(&self, after: u64) -> Changes {
+        self.changes_within(after, MAX_REPEAT_BYTES)
+    }
+
+    /// Whether the changes with versions above `after`, up to `last`, are large.
+    pub(super) fn is_large(&self, after: u64, last: u64) -> bool {
+        let mut bytes = 0;
+        self.between(after, last).any(|(topic, _)| {
+            bytes += bytes_of(topic);
+            bytes > LARGE_BYTES
+        })
+    }
+
+    fn changes_within(&self, after: u64, max_bytes: usize) -> Changes {
         let mut next = Changes { after, last: self.version, has_more: false, numbered: Vec::new() };
         let mut bytes = 0;
         for (number, (topic, change)) in self.after(after) {
-            if bytes >= MAX_BATCH_BYTES {
+            if bytes >= max_bytes {
                 next.last = number - 1;
                 next.has_more = true;
                 break;
@@ -148,6 +174,7 @@ impl Interests {
     }
 
     /// Like [`Interests::changes`], in the form that is sent to a single server.
+    #[cfg(test)]
     pub(super) fn batch(&self, after: u64) -> Option<(Batch, Policies)> {
         self.changes(after).after(after)
     }

@@ -3,13 +3,17 @@
 //! link, and a *round* is a broadcast that replaces the syncs of many links. Each side has an
 //! *epoch*, which it raises to reset the link.
 //!
-//! The protocol is stop-and-wait: one batch is in flight, and is retransmitted until it is
-//! confirmed. Changes that occur meanwhile form the next batch, so a busy server sends few
-//! messages. An empty batch serves as a liveness probe.
+//! The protocol is stop-and-wait: one batch is in flight until it is confirmed. Changes that occur
+//! meanwhile form the next batch, so a busy server sends few messages. An empty batch serves as a
+//! liveness probe.
+//!
+//! A batch that has timed out may still be queued on a slow link, so only its first few changes are
+//! retransmitted. A peer of any release that has the batch ignores them, and confirms the batch. One
+//! that lacks it confirms just those changes, and then gets the rest.
 //!
 //! A corrupt message can make the two servers disagree. The one that notices resets the link.
 
-use super::interests::Interests;
+use super::interests::{Changes, Interests};
 use super::messages::{Batch, FIRST_EPOCH, Link, Policies};
 use super::progress::{NODE_PATIENCE, Progress};
 use super::rounds::RoundState;
@@ -37,6 +41,10 @@ pub(super) struct Peer {
     pub(super) is_silent: bool,
     /// The version of this server's interests that the peer has confirmed.
     pub(super) confirmed: Option<u64>,
+    /// The changes up to this version were sent to the peer, and are not known to be lost.
+    sent: u64,
+    /// The version at which the last retransmission ended, if the peer has confirmed nothing since.
+    repeated: Option<u64>,
     /// The version of the peer's interests that this server has.
     pub(super) known: Option<u64>,
     /// Whether this server has received the peer's complete interests at least once.
@@ -110,6 +118,17 @@ impl Peer {
         self.may_read_rounds()
             && self.round_state.can_be_asked()
             && !(self.is_awaited() || self.progress.is_probing() || self.outdated.is_some())
+    }
+
+    /// Whether large changes may be queued for the peer. A round could overtake them on another path,
+    /// and the peer would then ignore them.
+    pub(super) fn awaits_large_changes(&self, interests: &Interests) -> bool {
+        interests.is_large(self.confirmed.unwrap_or(0), self.sent)
+    }
+
+    /// Whether any changes may be queued for the peer.
+    fn awaits_changes(&self) -> bool {
+        self.sent > self.confirmed.unwrap_or(0)
     }
 
     /// Whether this server holds back its syncs, because it expects the peer to send first.
@@ -188,6 +207,10 @@ impl Peer {
         } else {
             if peer_knows > self.confirmed {
                 outcome.learned = peer_knows.map(|last| (self.confirmed.unwrap_or(0), last));
+                // The peer has applied a retransmission, so it has not got the original.
+                if peer_knows <= self.repeated.take() {
+                    self.sent = 0;
+                }
                 self.confirmed = peer_knows;
                 self.retransmission = None;
                 self.behind_since = None;
@@ -230,6 +253,7 @@ impl Peer {
     /// Cancels the backoff, because a session with the peer's node has begun or ended.
     pub(super) const fn on_route_changed(&mut self) {
         self.retransmission = None;
+        self.sent = 0;
         self.round_state.held_until = None;
     }
 
@@ -268,7 +292,33 @@ impl Peer {
         // The third transmission means that two have gone unanswered.
         self.is_silent |= backoff > MIN_BACKOFF * 2;
         self.note_if_behind(now, interests);
-        self.is_linked().then(|| interests.batch(self.confirmed.unwrap_or(0)))?
+        let confirmed = self.confirmed.unwrap_or(0);
+        self.is_linked().then(|| self.next_changes(interests).after(confirmed))?
+    }
+
+    /// The changes to send to the peer now: a whole batch, unless earlier ones may be queued.
+    pub(super) fn next_changes(&mut self, interests: &Interests) -> Changes {
+        let confirmed = self.confirmed.unwrap_or(0);
+        let changes = match self.awaits_changes() {
+            true => interests.first_changes(confirmed),
+            false => interests.changes(confirmed),
+        };
+        self.on_sent(changes.last);
+        changes
+    }
+
+    /// Records that the changes from the confirmed version up to `last` were sent.
+    pub(super) fn on_sent(&mut self, last: u64) {
+        self.repeated = self.awaits_changes().then_some(last);
+        self.sent = self.sent.max(last);
+    }
+
+    /// Handles a round for all servers that did not ask the peer. A peer that is behind on a slow
+    /// link will apply it after the changes that are queued.
+    pub(super) fn on_round_for_others(&mut self, changes: &Changes) {
+        if self.awaits_changes() && changes.can_apply_to(self.sent) {
+            self.sent = changes.last;
+        }
     }
 
     /// Records since when the other server lacks interests.

@@ -5,6 +5,9 @@
 //! [aggregated](super::aggregation) on their way back. A round is only an optimization: a server
 //! that it does not reach gets pairwise syncs.
 //!
+//! A large round is never repeated, because it may be queued on a slow link. For the same reason it
+//! times out only after twice the delay that this node's links have shown.
+//!
 //! A new server [sends first](super::search), while the others *hold* their syncs. Each answers its
 //! first round with an *offer* of its own interests. The next round confirms all offers at once,
 //! with a *receipt*.
@@ -30,6 +33,8 @@ use crate::wire::StableHasher;
 pub(super) const MIN_ROUND_SIZE: usize = 3;
 /// How long a server waits for the answer to a round. The time doubles with each attempt.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(300);
+/// The longest that a large round may be queued before it times out.
+const MAX_QUEUE_TIME: Duration = Duration::from_secs(8);
 /// After this many unanswered rounds, a server gets pairwise syncs.
 const MAX_ATTEMPTS: u8 = 3;
 /// How long a server holds its syncs while it waits for a new server's first round, or for its
@@ -135,11 +140,50 @@ pub(super) struct Rounds {
     pub(super) last_receipt: Option<Round>,
     /// Whether servers were added since the holds were last reviewed.
     pub(super) has_newcomers: bool,
+    /// The latest round with changes, if they are large.
+    pub(super) large: Option<LargeRound>,
+    /// How long a large round takes to arrive and be answered, by the latest evidence.
+    delay: Duration,
     /// The servers that this one has declared dead.
     dead: OrderedSet<ProcessId>,
 }
 
+/// A round that takes long on a slow link.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LargeRound {
+    pub(super) number: u64,
+    /// The version of its last change.
+    pub(super) last: u64,
+    pub(super) sent_at: Instant,
+}
+
 impl Rounds {
+    /// Whether the latest round is large and may still be queued, so that it must not time out.
+    ///
+    /// The neighbors get the same changes in syncs. `confirmed` is the highest version that any of
+    /// them has confirmed. While all of them lack the changes, this node's own links are slow.
+    pub(super) fn poll_queued(&mut self, now: Instant, confirmed: Option<u64>) -> bool {
+        let Some(round) = self.large else { return false };
+        let age = now.since(round.sent_at).min(MAX_QUEUE_TIME);
+        if confirmed.is_some_and(|confirmed| confirmed < round.last) {
+            // A neighbor's link carries both, so the round may need more than twice as long.
+            self.delay = self.delay.max(age * 3 / 2);
+        }
+        age < (2 * self.delay).min(MAX_QUEUE_TIME)
+    }
+
+    pub(super) fn on_answered(&mut self, now: Instant, number: u64) {
+        if let Some(round) = self.large.filter(|round| round.number == number) {
+            self.delay = now.since(round.sent_at).min(MAX_QUEUE_TIME);
+        }
+    }
+
+    /// Forgets the delay, because a session has begun or ended.
+    pub(super) const fn on_route_changed(&mut self) {
+        self.large = None;
+        self.delay = Duration::ZERO;
+    }
+
     pub(super) fn is_receipt_due(&self, now: Instant, rtt: Rtt) -> bool {
         self.pending_receipt.is_some_and(|since| now.since(since) >= rtt.scale(RECEIPT_DELAY))
     }
@@ -177,8 +221,8 @@ pub(super) struct RoundState {
     pub(super) answered: u64,
     /// The number of the peer's latest round, and when it arrived.
     pub(super) heard: (u64, Instant),
-    /// The peer's first round that this server answered with an offer, and the version in that
-    /// offer.
+    /// The peer's first round that this server answered with an offer, and the lowest version at which
+    /// an offer has ended since. A receipt does not say which offer has arrived.
     pub(super) offered: Option<(u64, u64)>,
 }
 
@@ -245,6 +289,40 @@ mod tests {
     use super::*;
     use crate::processes::testing::assert_golden;
     use crate::types::{Incarnation, Serial};
+
+    fn at(millis: u64) -> Instant {
+        Instant::ZERO + Duration::from_millis(millis)
+    }
+
+    /// Sends a large round with the changes up to version 9.
+    fn send_large(rounds: &mut Rounds, millis: u64) {
+        rounds.last += 1;
+        rounds.large = Some(LargeRound { number: rounds.last, last: 9, sent_at: at(millis) });
+    }
+
+    #[test]
+    fn a_large_round_waits_three_times_as_long_as_the_neighbors_need_for_its_changes() {
+        let mut rounds = Rounds::default();
+        send_large(&mut rounds, 0);
+        assert!(rounds.poll_queued(at(1_000), Some(8)));
+        assert_eq!([2_999, 3_000].map(|it| rounds.poll_queued(at(it), Some(9))), [true, false]);
+        assert_eq!([7_999, 8_000].map(|it| rounds.poll_queued(at(it), Some(8))), [true, false]);
+    }
+
+    #[test]
+    fn a_late_answer_lengthens_the_next_wait_and_a_prompt_one_or_a_new_session_ends_that() {
+        for reset in [|it: &mut Rounds| it.on_answered(at(5_010), 2), Rounds::on_route_changed] {
+            let mut rounds = Rounds::default();
+            send_large(&mut rounds, 0);
+            assert!(!rounds.poll_queued(at(300), Some(9)));
+            rounds.on_answered(at(2_000), 1);
+
+            send_large(&mut rounds, 5_000);
+            assert!(rounds.poll_queued(at(5_300), Some(9)));
+            reset(&mut rounds);
+            assert!(!rounds.poll_queued(at(5_300), Some(9)));
+        }
+    }
 
     /// Nodes of different releases exchange these.
     #[test]

@@ -491,6 +491,77 @@ fn a_link_accepts_only_the_next_batch_and_resets_on_a_greater_epoch() {
     assert_eq!((peer.confirmed, peer.link(from, false).known), (None, None));
 }
 
+/// A link whose peer has confirmed nothing of three batches of interests.
+struct SlowLink {
+    peer: Peer,
+    interests: Interests,
+}
+
+impl SlowLink {
+    fn new() -> Self {
+        let mut link = Self { peer: Peer::new(4), interests: Interests::default() };
+        (0..4_000).for_each(|number| _ = link.interests.add(topic(number), Serial(7)));
+        link.confirm(0);
+        link
+    }
+
+    /// Returns the versions of the changes in the next batch.
+    fn send(&mut self) -> core::ops::Range<u64> {
+        let (batch, _) =
+            self.peer.next_batch(Instant::ZERO, Rtt::default(), &self.interests).unwrap();
+        batch.after..batch.last
+    }
+
+    fn confirm(&mut self, version: u64) {
+        let known = Some(version);
+        let link =
+            Link { from: process(2, 1), epoch: 7, peer_epoch: 4, known, has_published: false };
+        self.peer.on_sync(Instant::ZERO, &link, None, self.interests.version);
+    }
+}
+
+#[test]
+fn only_the_first_changes_of_a_batch_are_repeated_until_the_answer_shows_what_is_missing() {
+    for is_lost in [false, true] {
+        let mut link = SlowLink::new();
+        let batch = link.send();
+        let repeat = link.send();
+        assert!(batch.end > 1_000 && repeat.start == 0 && repeat.end < 40, "{batch:?} {repeat:?}");
+        // The peer's own syncs say nothing about what is queued for it.
+        link.confirm(0);
+        assert_eq!(link.send(), repeat);
+
+        let known = if is_lost { repeat.end } else { batch.end };
+        link.confirm(known);
+        let next = link.send();
+        assert!(next.start == known && next.end > known + 1_000, "{next:?}");
+    }
+}
+
+#[test]
+fn a_new_session_gets_the_whole_batch_at_once() {
+    let mut link = SlowLink::new();
+    let batch = link.send();
+    link.peer.on_route_changed();
+    assert_eq!(link.send(), batch);
+}
+
+#[test]
+fn a_server_that_is_several_rounds_behind_gets_no_second_copy_of_them() {
+    let mut link = SlowLink::new();
+    let first = link.interests.changes(0).last;
+    link.peer.on_sent(first);
+    let second = link.interests.changes(first);
+    link.peer.on_round_for_others(&second);
+
+    link.confirm(first);
+    assert!(link.peer.awaits_large_changes(&link.interests));
+    assert!(link.send().count() < 40);
+    link.confirm(second.last);
+    assert!(!link.peer.awaits_large_changes(&link.interests));
+    assert_eq!(link.send(), second.last..link.interests.version);
+}
+
 #[test]
 fn an_absent_node_causes_a_gap_unless_its_incarnation_rules_out_a_loss() {
     let mut absent = Absent::default();

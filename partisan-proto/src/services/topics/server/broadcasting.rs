@@ -17,7 +17,7 @@ use crate::services::topics::interests::Changes;
 use crate::services::topics::messages::{Details, Link, ServerMessage};
 use crate::services::topics::peer::Peer;
 use crate::services::topics::rounds::{
-    Answer, HOLD_TIMEOUT, LinkDigest, MIN_ROUND_SIZE, Offer, Receipt, Report, Round,
+    Answer, HOLD_TIMEOUT, LargeRound, LinkDigest, MIN_ROUND_SIZE, Offer, Receipt, Report, Round,
 };
 use crate::services::topics::search::Search;
 use crate::types::{HandlerId, Instant, NodeId, ProcessId};
@@ -70,7 +70,8 @@ impl TopicServer {
         let (missed, others): (Vec<_>, Vec<_>) = due.iter().partition(|(_, server)| {
             self.peers.get(server).is_some_and(|peer| peer.round_state.attempts() > 0)
         });
-        if missed.len() < MIN_ROUND_SIZE {
+        let is_flooded = missed.len() >= MIN_ROUND_SIZE;
+        if !is_flooded {
             missed.into_iter().for_each(|(_, server)| self.sync(cx, server));
             due = others;
         }
@@ -94,11 +95,29 @@ impl TopicServer {
         }
 
         let Some(after) = after else { return };
+        let mut changes = self.subscriptions.interests.changes(after);
+        // The last round may only be queued, so the flood must be cheap. The rest follows its answers.
+        if is_flooded && changes.is_large() {
+            changes = self.subscriptions.interests.first_changes(after);
+        }
+        // The servers that are further ahead would not answer.
+        let asked = &asked[..asked.partition_point(|(confirmed, _)| *confirmed <= changes.last)];
+        self.ask_in_round(cx, asked, changes);
+    }
+
+    /// Sends a round that these servers must answer.
+    fn ask_in_round(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        asked: &[(u64, ProcessId)],
+        changes: Changes,
+    ) {
         let mut is_repeat = true;
         for (_, server) in asked {
             let Some(peer) = self.peers.get_mut(server) else { continue };
             is_repeat &= peer.round_state.attempts() > 0;
             peer.round_state.on_asked(cx.now(), cx.rtt());
+            peer.on_sent(changes.last);
         }
 
         let is_selective = is_repeat || SELECTIVE_ROUND_RATIO * asked.len() <= self.peers.len();
@@ -107,9 +126,24 @@ impl TopicServer {
         } else {
             Vec::new()
         };
-        self.send_round(cx, Some(self.subscriptions.interests.changes(after)), only);
+        if !is_selective && changes.is_large() {
+            let indirect =
+                self.peers.iter_mut().filter(|(it, _)| !self.discovery.is_direct(it.node));
+            indirect.for_each(|(_, peer)| peer.on_round_for_others(&changes));
+        }
+        self.send_round(cx, Some(changes), only);
         if !is_selective {
             self.rounds.last_for_all = self.rounds.last;
+        }
+    }
+
+    /// Whether the latest round is large, and may still be queued.
+    pub(super) fn poll_queued_round(&mut self, now: Instant) -> bool {
+        self.rounds.large.is_some() && {
+            let direct = self.discovery.direct_peers();
+            let neighbors = direct.flat_map(|node| self.peers.range(links::processes_of(node)));
+            let confirmed = neighbors.map(|(_, peer)| peer.confirmed.unwrap_or(0)).max();
+            self.rounds.poll_queued(now, confirmed)
         }
     }
 
@@ -124,14 +158,16 @@ impl TopicServer {
             return;
         }
 
+        let changes = self.subscriptions.interests.changes(0);
         for (server, peer) in &mut self.peers {
             if peer.can_use_round() && !self.discovery.is_direct(server.node) {
                 peer.round_state.on_asked(cx.now(), cx.rtt());
+                peer.on_sent(changes.last);
             }
         }
 
         self.search = Search::Sent { round: self.rounds.last + 1, at: cx.now() };
-        self.send_round(cx, Some(self.subscriptions.interests.changes(0)), Vec::new());
+        self.send_round(cx, Some(changes), Vec::new());
         self.rounds.last_for_all = self.rounds.last;
     }
 
@@ -165,19 +201,24 @@ impl TopicServer {
         });
 
         self.rounds.last += 1;
+        let number = self.rounds.last;
+        let is_large = changes.as_ref().is_some_and(Changes::is_large);
+        if let Some(Changes { last, .. }) = changes {
+            self.rounds.large = is_large.then(|| LargeRound { number, last, sent_at: cx.now() });
+        }
+
         // Flooding costs four times as much as the broadcast tree, but reaches the nodes that the
         // tree has missed.
         let is_asked_again =
             |peer: &Peer| peer.round_state.is_asked() && peer.round_state.attempts() > 1;
         let has_missed =
             self.peers.values().filter(|peer| is_asked_again(peer)).count() >= MIN_ROUND_SIZE;
-        let is_thorough = has_missed || self.search.is_round(self.rounds.last);
+        let is_thorough = (has_missed && !is_large) || self.search.is_round(number);
         let spread = if is_thorough { Dissemination::Thorough } else { Dissemination::Unannounced };
 
         let has_all_changes = changes.as_ref().is_some_and(|changes| changes.can_apply_to(0));
         let address = if has_all_changes { self.dialing.address.clone() } else { None };
         let from = cx.me();
-        let number = self.rounds.last;
         let link = self.epochs.current();
         let round =
             Round { from, number, link, receipt, changes: None, address: None, only: Vec::new() };
@@ -276,8 +317,10 @@ impl TopicServer {
     fn answer(&mut self, cx: &ActorContext<'_>, to: ProcessId, round: u64) -> Option<Answer> {
         let peer = self.peers.get_mut(&to)?;
         let offer = peer.confirmed.is_none().then(|| {
-            let changes = self.subscriptions.interests.changes(0);
-            if peer.round_state.offered.is_none() {
+            let changes = peer.next_changes(&self.subscriptions.interests);
+            if let Some((_, version)) = &mut peer.round_state.offered {
+                *version = changes.last.min(*version);
+            } else {
                 peer.round_state.offered = Some((round, changes.last));
                 let can_wait = !self.subscriptions.has_unconfirmed();
                 peer.round_state.held_until =
@@ -313,6 +356,9 @@ impl TopicServer {
         report: Report,
     ) {
         if report.to == cx.me() {
+            if !report.answers.is_empty() {
+                self.rounds.on_answered(cx.now(), report.round);
+            }
             report.answers.into_iter().for_each(|it| self.on_answer(cx, report.round, it));
             return self.sync_all(cx);
         }
@@ -366,6 +412,7 @@ impl TopicServer {
         }
 
         let has_offer = offer.is_some();
+        let has_more = offer.as_ref().is_some_and(|offer| offer.changes.has_more);
         if let Some(offer) = offer {
             self.apply_offer(server, offer);
         }
@@ -376,8 +423,10 @@ impl TopicServer {
         }
 
         // A receipt would have to list every server that a selective round did not ask. It also
-        // cannot tell a single server that it may have missed publications.
-        let needs_sync = round > self.rounds.last_for_all || self.audiences.may_have_missed(server);
+        // cannot tell a single server that it may have missed publications, or from which version its
+        // next batch must continue.
+        let needs_sync =
+            round > self.rounds.last_for_all || self.audiences.may_have_missed(server) || has_more;
         if has_offer && needs_sync {
             self.sync(cx, server);
         } else if has_offer {

@@ -221,6 +221,7 @@ impl TopicServer {
     /// Sends the messages that are due on all links.
     pub(super) fn sync_all(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
+        let is_round_queued = self.poll_queued_round(now);
         let interests = &self.subscriptions.interests;
         let mut pairwise = Vec::new();
         let mut indirect = Vec::new();
@@ -236,10 +237,13 @@ impl TopicServer {
             }
 
             peer.note_if_behind(now, interests);
-            peer.round_state.end_wait_if_due(now);
+            if !is_round_queued {
+                peer.round_state.end_wait_if_due(now);
+            }
             is_delayed |= peer.round_state.delays_next();
             if peer.is_due(now, interests) {
-                match peer.can_use_round() && !self.discovery.is_direct(server.node) {
+                let is_indirect = peer.can_use_round() && !self.discovery.is_direct(server.node);
+                match is_indirect && !peer.awaits_large_changes(interests) {
                     true => indirect.push((peer.confirmed.unwrap_or(0), *server)),
                     false => pairwise.push(*server),
                 }
@@ -531,6 +535,7 @@ impl TopicServer {
 
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, instance: Instance) {
         self.discovery.on_node_up(cx, instance);
+        self.rounds.on_route_changed();
         self.peers
             .range_mut(processes_of(instance.node))
             .for_each(|(_, peer)| peer.on_route_changed());
@@ -555,6 +560,7 @@ impl TopicServer {
         }
 
         self.discovery.on_node_down(node);
+        self.rounds.on_route_changed();
         // The search or its answers may have been lost with the session.
         if self.search.is_awaited(cx.now(), cx.rtt())
             && self.discovery.direct_peers().next().is_none()
