@@ -228,6 +228,11 @@ pub enum Change {
         /// The sequence number of the message.
         sequence: u64,
     },
+    /// A node on the path could not forward a relayed message, or had to flood it.
+    RelayAstray {
+        /// The target of the message.
+        to: NodeId,
+    },
     // From `processes`.
     /// A local process exited.
     ProcessEnded {

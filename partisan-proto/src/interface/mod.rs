@@ -56,7 +56,7 @@ pub use snapshot::Snapshot;
 pub(crate) use spread::Dissemination;
 pub use timers::{BroadcastTimer, Timer, Timers};
 
-pub(crate) use transport::Transport;
+pub(crate) use transport::{RelayTransport, Transport};
 #[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use {

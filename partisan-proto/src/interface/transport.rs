@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{Context, Lane};
+use super::{Context, Lane, Parcel};
 use crate::types::rtt::Rtt;
 use crate::types::{CommandError, ConnectionId, Member, NodeId, NodeSpec};
 use crate::wire::Frame;
@@ -34,4 +34,13 @@ pub(crate) trait Transport {
 
     /// All members.
     fn members(&self) -> Vec<Member>;
+}
+
+/// A [`Transport`] that also reaches the nodes that are not connected.
+pub(crate) trait RelayTransport {
+    /// The transport to the connected peers.
+    fn direct(&mut self) -> &mut impl Transport;
+
+    /// Sends a message to the first relay on its path, if it may be sent now.
+    fn relay(&mut self, cx: &mut Context<'_>, parcel: Parcel) -> Result<(), CommandError>;
 }

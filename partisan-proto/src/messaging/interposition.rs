@@ -31,6 +31,7 @@ use core::fmt;
 
 use bytes::Bytes;
 
+use super::delivery::is_relayed_probe;
 use crate::types::{ChannelId, Duration, Instant, NodeId};
 use crate::wire::{ControlMessage, Destination, Frame, ServerAt};
 
@@ -96,6 +97,11 @@ impl<'a> Kind<'a> {
             Frame::Newest { header, payload } => (Self::Newest(&header.destination), payload),
             Frame::Relayed { header, .. } if header.cargo.acknowledges() => {
                 (Self::Acknowledgement, &[])
+            }
+            Frame::Relayed { header, payload }
+                if is_relayed_probe(&header.destination, payload) =>
+            {
+                return None;
             }
             Frame::Relayed { header, payload } => (Self::Relayed(&header.destination), payload),
             Frame::Request { header, payload } => {

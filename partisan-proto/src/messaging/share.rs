@@ -3,6 +3,7 @@
 //!
 //! The class depends only on the frame, so the node and its driver always agree.
 
+use super::delivery::is_relayed_probe;
 use crate::interface::Share;
 use crate::interface::declaration::{is_between_servers, is_control_handler};
 use crate::types::HandlerId;
@@ -22,6 +23,8 @@ impl Share {
                 // Acknowledgments and control traffic of services must not queue behind user data.
                 _ if header.cargo.acknowledges() => Self::Library,
                 _ if is_between_servers(&header.destination, payload) => Self::Library,
+                // A probe must get into a queue that the messages before it have filled.
+                _ if is_relayed_probe(&header.destination, payload) => Self::Library,
                 // On its first hop a message is this node's own. Later it is forwarded for another.
                 ..=1 => Self::Relayed,
                 _ => Self::Forwarded,

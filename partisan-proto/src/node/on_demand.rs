@@ -246,7 +246,7 @@ impl Parts<'_> {
                 transport.connections.fallbacks.on_session(cx, peer.instance.node);
                 let Some(parts) = optional.get_mut() else { return };
                 parts.processes.on_sessions_changed(cx);
-                parts.deliveries.on_change(cx, transport, &peer.up());
+                parts.with_deliveries(transport, |it, via| it.on_change(cx, via, &peer.up()));
             }
             Step::Down(peer, reason) => {
                 let down = peer.down(reason.unwrap_or(CloseReason::NotWanted));
@@ -265,7 +265,7 @@ impl Parts<'_> {
                 } else {
                     parts.processes.on_idle_end(cx, transport, peer.instance.node);
                     parts.change_calls(cx, transport.connections, &down);
-                    parts.deliveries.on_change(cx, transport, &down);
+                    parts.with_deliveries(transport, |it, via| it.on_change(cx, via, &down));
                 }
             }
             Step::Dropped(node) => self.on_dropped(cx, *node),
@@ -401,7 +401,8 @@ impl Parts<'_> {
         let parts = self.optional.get_or_create(cx);
         let Waiting { causal, causal_bytes, .. } = &mut parts.waiting;
         if send.label.is_none() || (causal.is_empty() && !awaits_session(cx, send.to)) {
-            return parts.deliveries.send(cx, &mut self.transport, ticket, send);
+            let transport = &mut self.transport;
+            return parts.with_deliveries(transport, |it, via| it.send(cx, via, ticket, send));
         }
 
         if causal.len() >= config.max_outstanding {
@@ -530,7 +531,7 @@ impl Parts<'_> {
             parts.waiting.causal_bytes -= send.payload.len();
             // The time in this queue counts toward the message's expiry.
             send.expires = send.expires.map(|expires| expires.saturating_sub(cx.now.since(since)));
-            parts.deliveries.send(cx, &mut self.transport, ticket, send);
+            parts.with_deliveries(&mut self.transport, |it, via| it.send(cx, via, ticket, send));
         }
     }
 

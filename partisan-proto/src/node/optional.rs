@@ -9,7 +9,7 @@ use super::Node;
 use super::calls::NodeCalls;
 use super::departure::Departure;
 use super::on_demand::Waiting;
-use super::transport::NodeTransport;
+use super::transport::{NodeRelayTransport, NodeTransport};
 use crate::config::Config;
 use crate::interface::{Change, Context};
 use crate::messaging::Partitions;
@@ -168,6 +168,15 @@ impl OptionalComponents {
         self.partitions.on_change(cx, change);
         self.processes.on_change(cx, transport, change);
         self.change_calls(cx, transport.connections, change);
-        self.deliveries.on_change(cx, transport, change);
+        self.with_deliveries(transport, |it, via| it.on_change(cx, via, change));
+    }
+
+    /// Lends the delivery state together with the transport for its messages, which may be relayed.
+    pub(super) fn with_deliveries(
+        &mut self,
+        direct: &mut NodeTransport<'_>,
+        act: impl FnOnce(&mut Deliveries, &mut NodeRelayTransport<'_, '_>),
+    ) {
+        act(&mut self.deliveries, &mut NodeRelayTransport { direct, relay: &mut self.relay });
     }
 }

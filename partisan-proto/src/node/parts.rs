@@ -152,7 +152,7 @@ impl Parts<'_> {
     pub(super) fn on_drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if let Some(optional) = self.optional.get_mut() {
             self.transport.connections.set_flushing(true);
-            optional.deliveries.on_drained(cx, &mut self.transport, node);
+            optional.with_deliveries(&mut self.transport, |it, via| it.on_drained(cx, via, node));
             self.transport.connections.set_flushing(false);
             optional.processes.on_drained(cx, &mut self.transport, node);
         }
@@ -252,8 +252,9 @@ impl Parts<'_> {
         match message {
             ControlMessage::Plumtree(message) => self.broadcast.receive(cx, from, message),
             ControlMessage::Relay(message) => self.optional.relay(cx).receive(cx, from, message),
-            ControlMessage::Acknowledge(acknowledgement) => {
-                self.optional.deliveries(cx).acknowledged(cx, transport, from, &acknowledgement);
+            ControlMessage::Acknowledge(ack) => {
+                let parts = self.optional.get_or_create(cx);
+                parts.with_deliveries(transport, |it, via| it.acknowledged(cx, via, from, &ack));
             }
             ControlMessage::Process(message) => match probed_lane(&message) {
                 Some(lane) => self.optional.deliveries(cx).on_probe_confirmed(from.node, lane),
@@ -553,7 +554,8 @@ impl Parts<'_> {
                 }
             }
             Timer::Retransmit(_) | Timer::Acknowledge(_) | Timer::Causal | Timer::Ordered(_) => {
-                self.optional.deliveries(cx).on_timer(cx, &mut self.transport, timer);
+                let parts = self.optional.get_or_create(cx);
+                parts.with_deliveries(&mut self.transport, |it, via| it.on_timer(cx, via, timer));
             }
             Timer::Lease => self.optional.processes(cx).on_lease_timer(cx, &mut self.transport),
             Timer::Flush(connection) => {

@@ -4,8 +4,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::connections::Connections;
-use crate::interface::{Context, Lane, Share, Transport};
+use crate::interface::{Context, Lane, Parcel, RelayTransport, Share, Transport};
 use crate::membership::Manager;
+use crate::messaging::relay::Relay;
 use crate::types::rtt::Rtt;
 use crate::types::{CommandError, ConnectionId, Member, NodeId, NodeSpec};
 use crate::wire::Frame;
@@ -47,5 +48,21 @@ impl Transport for NodeTransport<'_> {
 
     fn members(&self) -> Vec<Member> {
         self.manager.members()
+    }
+}
+
+/// The node's [`RelayTransport`].
+pub(super) struct NodeRelayTransport<'a, 'b> {
+    pub(super) direct: &'a mut NodeTransport<'b>,
+    pub(super) relay: &'a mut Relay,
+}
+
+impl RelayTransport for NodeRelayTransport<'_, '_> {
+    fn direct(&mut self) -> &mut impl Transport {
+        self.direct
+    }
+
+    fn relay(&mut self, cx: &mut Context<'_>, parcel: Parcel) -> Result<(), CommandError> {
+        self.relay.send(cx, self.direct, parcel).map(drop)
     }
 }

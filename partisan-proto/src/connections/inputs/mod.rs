@@ -66,6 +66,7 @@ impl Connections {
             | Change::Relay(_)
             | Change::Relayed { .. }
             | Change::RelayTooLarge { .. }
+            | Change::RelayAstray { .. }
             | Change::ProcessEnded { .. }
             | Change::ParentSpared { .. }
             | Change::FullyConnected { .. }

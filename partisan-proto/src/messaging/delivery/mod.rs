@@ -85,11 +85,12 @@
 //! # Relayed messages
 //!
 //! While the receiver is not connected, messages that allow it are relayed through other nodes
-//! (`relay`) within a small window, and so are their acknowledgements. Retransmission and
-//! deduplication work as for direct messages. Relays do not report whether an attempt succeeded,
-//! and the next attempt may take another path. But a message that is too large for a node on its
-//! path fails immediately ([`CommandError::RelayTooLarge`]). Messages of monotonic channels cannot
-//! be relayed. Neither can causal ones, because the sender must know the receiver's incarnation.
+//! (`relay`) within a small window, and so are their acknowledgements. A message waits while the
+//! send queue to its first relay is full. It is retransmitted only once a probe has shown that it is
+//! no longer queued on its path (`relay_path`), and the next attempt may take another path. A message
+//! that is too large for a node on its path fails immediately ([`CommandError::RelayTooLarge`]).
+//! Messages of monotonic channels cannot be relayed. Neither can causal ones, because the sender must
+//! know the receiver's incarnation.
 //!
 //! # VM snapshots and clock changes
 //!
@@ -158,6 +159,7 @@ mod past;
 mod progress;
 mod receivers;
 mod receiving;
+mod relay_path;
 mod reused_numbers;
 mod sending;
 mod stamp;
@@ -168,6 +170,7 @@ mod times;
 pub use crate::interface::Receivers;
 
 pub(crate) use progress::{is_probe, probed_lane};
+pub(crate) use relay_path::is_relayed_probe;
 pub(crate) use reused_numbers::hash_payload;
 
 use alloc::vec::Vec;
@@ -178,8 +181,8 @@ use self::incoming::Incoming;
 use self::outgoing::Outgoing;
 use self::reused_numbers::MAX_NUMBER;
 use crate::config::Config;
-use crate::interface::{Change, Context, Timer, Transport};
-use crate::types::ordered::OrderedMap;
+use crate::interface::{Change, Context, RelayTransport, Timer};
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{CloseReason, CommandError, Instance, LabelId, NodeId, Random, Seed};
 use crate::wire::StableHasher;
 
@@ -227,6 +230,8 @@ pub(crate) struct Deliveries {
     outgoing: OrderedMap<NodeId, Outgoing>,
     incoming: OrderedMap<NodeId, Incoming>,
     labels: OrderedMap<LabelId, Causal>,
+    /// The receivers whose messages wait for a lane to their first relay.
+    blocked: OrderedSet<NodeId>,
     /// The number of unacknowledged messages, summed over all peers like `bytes` and `places`.
     outstanding: usize,
     bytes: usize,
@@ -244,6 +249,7 @@ impl Deliveries {
             outgoing: OrderedMap::new(),
             incoming: OrderedMap::new(),
             labels: labels.map(|name| (LabelId::of(name), Causal::default())).collect(),
+            blocked: OrderedSet::new(),
             outstanding: 0,
             bytes: 0,
             places: 0,
@@ -266,7 +272,7 @@ impl Deliveries {
     pub(crate) fn on_timer(
         &mut self,
         cx: &mut Context<'_>,
-        transport: &mut impl Transport,
+        transport: &mut impl RelayTransport,
         timer: Timer,
     ) {
         match timer {
@@ -281,7 +287,7 @@ impl Deliveries {
     pub(crate) fn on_change(
         &mut self,
         cx: &mut Context<'_>,
-        transport: &mut impl Transport,
+        transport: &mut impl RelayTransport,
         change: &Change,
     ) {
         match change {
@@ -311,6 +317,9 @@ impl Deliveries {
             }
 
             Change::Relayed { from, parcel } => self.receive_relayed(cx, transport, *from, parcel),
+            Change::RelayAstray { to } => {
+                self.outgoing.get_mut(to).into_iter().for_each(Outgoing::on_relay_dropped);
+            }
             Change::RelayTooLarge { to, sequence }
                 if self.outgoing.get(to).is_some_and(|outgoing| outgoing.is_relayed(*sequence)) =>
             {
@@ -327,6 +336,14 @@ impl Deliveries {
             Change::Stopping => self.end(cx, &CommandError::Stopping),
             Change::Reborn { .. } => self.end(cx, &CommandError::Left),
             _ => {}
+        }
+
+        // The first relay of a path may have changed.
+        if matches!(
+            change,
+            Change::LaneOpened { .. } | Change::LaneClosed { .. } | Change::PeerDown { .. }
+        ) {
+            self.flush_blocked(cx, transport);
         }
     }
 
@@ -379,6 +396,7 @@ impl Deliveries {
         cx.timers.cancel(Timer::Causal);
         self.places = 0;
         self.outgoing.clear();
+        self.blocked.clear();
         self.labels.values_mut().for_each(|causal| *causal = Causal::default());
     }
 
@@ -398,6 +416,7 @@ impl Deliveries {
         self.outgoing.hash(hasher);
         self.incoming.hash(hasher);
         self.labels.hash(hasher);
+        self.blocked.hash(hasher);
     }
 }
 

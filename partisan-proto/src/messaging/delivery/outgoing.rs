@@ -12,11 +12,12 @@ use super::expiries::{Expiries, Expiry};
 use super::newest::Newest;
 use super::progress::{Progress, probe_after};
 use super::receivers::NO_RECEIVER;
+use super::relay_path::{MAX_SMALL_BYTES, RelayPath, probe};
 use super::reused_numbers::MAX_NUMBER;
 use super::stamp::Stamp;
 use super::times::SendTimes;
 use crate::config::DeliveryConfig;
-use crate::interface::{Context, Lane, Parcel, Routes};
+use crate::interface::{Change, Context, Lane, Parcel, Routes};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     ConnectionId, Duration, Instance, Instant, LabelId, NodeId, ReachError, Ticket,
@@ -86,6 +87,8 @@ pub(super) struct Outgoing {
     /// How many messages may be relayed, and how many of them are in flight through relays.
     relayable: usize,
     relayed: usize,
+    /// Exists from the first relayed message until no relayable one is left, or a session begins.
+    path: Option<Box<RelayPath>>,
     /// The number of consecutive rounds of retransmissions, which is the backoff exponent.
     timeouts: u32,
     /// When the last of these rounds began.
@@ -187,6 +190,11 @@ impl Outgoing {
             }
         }
 
+        self.path.take_if(|_| self.relayable == 0);
+        if let Some(path) = &mut self.path {
+            path.on_completed(sequence);
+        }
+
         self.messages.remove(sequence);
         if self.messages.is_empty() {
             self.stale.clear();
@@ -236,8 +244,26 @@ impl Outgoing {
     }
 
     /// Whether a relayable message is not being relayed yet, and the relay window is not full.
-    pub(super) const fn can_relay_another(&self, window: usize) -> bool {
-        self.relayable > self.relayed && self.relayed < window
+    pub(super) fn can_relay_another(&self, window: usize) -> bool {
+        self.relayable > self.relayed && self.relayed < window && self.has_room_on_path()
+    }
+
+    fn has_room_on_path(&self) -> bool {
+        self.path.as_ref().is_none_or(|path| path.has_room())
+    }
+
+    /// When the last message was relayed, if any of the current backlog was.
+    pub(super) fn relayed_at(&self) -> Option<Instant> {
+        self.path.as_ref().map(|path| path.used_at)
+    }
+
+    /// How many relayed messages may still be queued on their path.
+    fn queued_in_relays(&self) -> usize {
+        self.path.as_ref().map_or(0, |path| path.queued_count())
+    }
+
+    pub(super) fn on_relay_dropped(&mut self) {
+        self.path.iter_mut().for_each(|path| path.on_dropped());
     }
 
     pub(super) fn has_unsent(&self) -> bool {
@@ -271,7 +297,11 @@ impl Outgoing {
 
     /// Whether this message is relayable and the relay window is not full.
     pub(super) fn may_relay(&self, sequence: u64, window: usize) -> bool {
-        self.relayed < window && self.messages.get(sequence).is_some_and(|message| message.relay)
+        let Some(message) = self.messages.get(sequence) else { return false };
+        // The receiver could only buffer an ordered message that overtakes its predecessor.
+        let may_overtake = !message.ordered || self.unsent.first().is_none_or(|it| *it >= sequence);
+        let is_exempt = message.payload.len() <= MAX_SMALL_BYTES && may_overtake;
+        message.relay && self.relayed < window && (is_exempt || self.has_room_on_path())
     }
 
     /// Whether this message is in flight through relays.
@@ -333,12 +363,22 @@ impl Outgoing {
 
     /// Marks a message as in flight on a connection, or through relays if `by` is `None`. Returns
     /// whether this is a retransmission.
-    pub(super) fn sent(&mut self, sequence: u64, by: Option<ConnectionId>, now: Instant) -> bool {
+    pub(super) fn sent(
+        &mut self,
+        cx: &Context<'_>,
+        sequence: u64,
+        by: Option<ConnectionId>,
+    ) -> bool {
+        let now = cx.now;
         self.unsent.remove(&sequence);
         let Some(message) = self.messages.get_mut(sequence) else { return false };
         message.sent = Some((by, now));
         self.in_flight.insert(now, sequence);
-        self.relayed += usize::from(by.is_none());
+        if by.is_none() {
+            self.relayed += 1;
+            let path = self.path.get_or_insert_with(|| Box::new(RelayPath::new()));
+            path.on_sent(now, cx.config, sequence, message.lane, message.payload.len());
+        }
         core::mem::replace(&mut message.transmitted, true)
     }
 
@@ -355,6 +395,7 @@ impl Outgoing {
     pub(super) fn connected(&mut self) {
         self.unreachable = None;
         self.renumbered = false;
+        self.path = None;
         self.send_again(|by| by.is_none());
     }
 
@@ -439,6 +480,15 @@ impl Outgoing {
         rejected.flat_map(|(_, sequence)| self.transmitted(*sequence, *sequence)).collect()
     }
 
+    /// Handles the answers to relayed probes in an acknowledgement. Returns whether it has any.
+    pub(super) fn probed(&mut self, of: &Acknowledgement, now: Instant) -> bool {
+        let is_answer = self.path.as_mut().is_some_and(|path| path.on_acknowledgement(now, of));
+        if is_answer {
+            self.progress.end_deferral();
+        }
+        is_answer
+    }
+
     /// The retransmission timeout. It doubles after each round of retransmissions, up to `retransmit_most`.
     fn timeout(&self, config: &DeliveryConfig) -> Duration {
         let doubled = config.retransmit_after.checked_mul(1 << self.timeouts.min(16));
@@ -455,11 +505,12 @@ impl Outgoing {
     fn next_poll(&self, config: &DeliveryConfig) -> Option<Instant> {
         let oldest =
             self.in_flight.first().into_iter().chain(self.newest.oldest_in_flight()).min()?;
-        Some(self.progress.next_poll(oldest, self.timeout(config), config))
+        let is_relaying = self.queued_in_relays() > 0;
+        Some(self.progress.next_poll(oldest, is_relaying, self.timeout(config), config))
     }
 
-    /// The messages and the monotonic places that have timed out, and are not in a lane's backlog.
-    fn poll(&mut self, cx: &mut Context<'_>) -> (Vec<u64>, Vec<u64>) {
+    /// The messages and the monotonic places that have timed out, and are not in a backlog.
+    fn poll(&mut self, cx: &mut Context<'_>, to: NodeId) -> (Vec<u64>, Vec<u64>) {
         let now = cx.now;
         let config = &cx.config.delivery;
         if self.next_poll(config).is_none_or(|at| now < at) {
@@ -469,19 +520,52 @@ impl Outgoing {
         let age = probe_after(config);
 
         self.progress.begin_poll(now);
+        let mut messages = self.in_flight.due(now, age);
+        self.poll_relays(cx, to, &mut messages);
+
         let mut is_lost = |sent| {
             self.progress.must_retransmit(sent, timeout, |lane, probe| cx.send_on(lane, probe))
         };
-        let mut messages = self.in_flight.due(now, age);
         messages
             .retain(|it| self.messages.get(*it).and_then(|it| it.sent).is_some_and(&mut is_lost));
         (messages, self.newest.retransmit(now, age, is_lost))
+    }
+
+    /// Probes the path of the relayed messages, and removes those from `due` that are not known to
+    /// be missing.
+    fn poll_relays(&mut self, cx: &mut Context<'_>, to: NodeId, due: &mut Vec<u64>) {
+        let timeout = self.timeout(&cx.config.delivery);
+        let Some(path) = &mut self.path else { return };
+        for (lane, sequence) in path.poll(cx.now, cx.config, &mut self.last) {
+            let floor = self.messages.first_key().unwrap_or(sequence);
+            cx.change(Change::Relay(Box::new(probe(to, lane, sequence, floor))));
+        }
+
+        // The receiver may be buffering an ordered message for a predecessor that is on its way again.
+        let mut first_queued = OrderedMap::new();
+        for sequence in path.queued() {
+            if let Some(message) = self.messages.get(sequence).filter(|it| it.ordered) {
+                first_queued.entry(message.lane).or_insert(sequence);
+            }
+        }
+
+        due.retain(|sequence| {
+            let Some(message) = self.messages.get(*sequence) else { return true };
+            let Some((None, sent_at)) = message.sent else { return true };
+            let first = first_queued.get(&message.lane).filter(|_| message.ordered);
+            let must_wait = path.may_be_queued(*sequence) || first.is_some_and(|it| it < sequence);
+            if must_wait {
+                self.progress.defer(sent_at, timeout);
+            }
+            !must_wait
+        });
     }
 
     /// Whether [`Self::due`] may depend on this message.
     pub(super) fn may_be_due_first(&self, sequence: u64) -> bool {
         self.next_expiry().is_some_and(|(_, first)| first == sequence)
             || self.in_flight.may_be_first(sequence)
+            || self.queued_in_relays() == 1
     }
 
     pub(super) fn expired(&self, now: Instant) -> Vec<u64> {
@@ -498,8 +582,8 @@ impl Outgoing {
 
     /// Marks messages as unsent if they timed out or are due in `stale`. Returns their sequence
     /// numbers in ascending order, and the places of the monotonic messages that timed out.
-    pub(super) fn retransmit(&mut self, cx: &mut Context<'_>) -> (Vec<u64>, Vec<u64>) {
-        let (mut due, places) = self.poll(cx);
+    pub(super) fn retransmit(&mut self, cx: &mut Context<'_>, to: NodeId) -> (Vec<u64>, Vec<u64>) {
+        let (mut due, places) = self.poll(cx, to);
         let now = cx.now;
         let config = &cx.config.delivery;
         let has_timeouts = !places.is_empty() || !due.is_empty();
@@ -529,6 +613,7 @@ impl Outgoing {
             if let Some((connection, sent_at)) = message.sent.take() {
                 self.in_flight.remove(sent_at, sequence);
                 self.relayed -= usize::from(connection.is_none());
+                self.path.iter_mut().for_each(|path| path.on_abandoned(sequence));
             }
             self.unsent.insert(sequence);
         }

@@ -10,6 +10,7 @@
 //!
 //! A probe is the `Down` of a monitor that does not exist. Nodes of all releases confirm it, it
 //! keeps its order with messages, unlike a ping, and interposers do not see it, unlike a call.
+//! Relayed messages have [probes of their own](super::relay_path).
 
 use alloc::boxed::Box;
 
@@ -18,8 +19,8 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{ConnectionId, Duration, ExitReason, Instant, MonitorId, Serial};
 use crate::wire::{Frame, ProcessMessage};
 
-/// The owner of a probe's monitor. No process has this number.
-const PROBE_OWNER: Serial = Serial(u64::MAX);
+/// The owner of a probe's monitor, and the receiver of a relayed probe. No process has this number.
+pub(super) const PROBE_OWNER: Serial = Serial(u64::MAX);
 /// A lane has stalled after this long without progress. A peer that reads reports it twice a second.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -57,14 +58,21 @@ impl Progress {
         self.lanes.retain(|lane, _| !is_closed(*lane));
     }
 
-    /// When to check the messages in flight, of which the first was sent at `oldest`.
+    /// Makes the next poll due at once if it has a retransmission to make up for.
+    pub(super) const fn end_deferral(&mut self) {
+        self.has_deferred = false;
+    }
+
+    /// When to check the messages in flight, of which the first was sent at `oldest`. `is_relaying`
+    /// says whether any may be queued in a relay.
     pub(super) fn next_poll(
         &self,
         oldest: Instant,
+        is_relaying: bool,
         timeout: Duration,
         config: &DeliveryConfig,
     ) -> Instant {
-        if self.lanes.is_empty() {
+        if self.lanes.is_empty() && !is_relaying {
             return oldest + timeout;
         }
         let probe_after = probe_after(config);
@@ -79,8 +87,13 @@ impl Progress {
         self.has_deferred = false;
     }
 
+    /// Records during a poll that a message is not retransmitted, whatever its age.
+    pub(super) fn defer(&mut self, sent_at: Instant, timeout: Duration) {
+        self.has_deferred |= sent_at + timeout <= self.polled_at;
+    }
+
     /// Decides during a poll whether to retransmit a message, and probes its lane if necessary.
-    /// `connection` is `None` if the message was relayed.
+    /// `connection` is `None` if the message was relayed, and has left its path.
     pub(super) fn must_retransmit(
         &mut self,
         (connection, sent_at): (Option<ConnectionId>, Instant),
@@ -101,7 +114,7 @@ impl Progress {
             let probe = ProcessMessage::Down { monitor, reason: ExitReason::NoProcess };
             send(connection, Frame::Signal(Box::new(probe)));
         }
-        self.has_deferred |= has_timed_out;
+        self.defer(sent_at, timeout);
         false
     }
 }

@@ -9,8 +9,9 @@ use super::Deliveries;
 use super::causal::Pending;
 use super::incoming::{Arrival, ArrivalClass, Incoming};
 use super::receivers::is_permanently_missing;
+use super::relay_path::is_relayed_probe;
 use super::reused_numbers::hash_content;
-use crate::interface::{Action, Change, Context, Delivery, Parcel, Step, Timer, Transport};
+use crate::interface::{Action, Change, Context, Delivery, Parcel, RelayTransport, Step, Timer};
 use crate::messaging::relay::known::OLD_INCARNATION_TIMEOUT;
 use crate::types::planted::Bug;
 use crate::types::{ChannelId, Duration, Instance, LabelId, NodeId};
@@ -247,7 +248,7 @@ impl Deliveries {
     pub(super) fn receive_relayed(
         &mut self,
         cx: &mut Context<'_>,
-        transport: &mut impl Transport,
+        transport: &mut impl RelayTransport,
         from: Instance,
         parcel: &Parcel,
     ) {
@@ -282,8 +283,10 @@ impl Deliveries {
         arrival: Arrival,
     ) -> bool {
         let Arrival { delivery, terms } = arrival;
-        if !cx.has_receiver(&delivery.destination) {
+        let is_probe = is_relayed_probe(&delivery.destination, &delivery.payload);
+        if is_probe || !cx.has_receiver(&delivery.destination) {
             let is_permanent = is_permanently_missing(&delivery.destination);
+            self.counters.refused += u64::from(!is_probe);
             self.refuse(cx, from, sequence, is_permanent);
             return is_permanent;
         }
@@ -318,7 +321,6 @@ impl Deliveries {
     /// Drops a message that has no receiver, without acknowledging it. The sender retransmits it,
     /// unless `is_permanent` is set: then the next acknowledgement rejects the message.
     fn refuse(&mut self, cx: &mut Context<'_>, from: Instance, sequence: u64, is_permanent: bool) {
-        self.counters.refused += 1;
         let incoming = self.incoming.get_mut(&from.node);
         let Some(incoming) = incoming.filter(|incoming| incoming.from() == from) else { return };
         incoming.dropped(sequence);

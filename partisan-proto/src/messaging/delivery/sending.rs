@@ -6,7 +6,6 @@
 //! retry just the messages that they affect, because scanning tens of thousands on every send would
 //! stall the node.
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, RangeInclusive};
 
@@ -14,7 +13,7 @@ use super::Deliveries;
 use super::outgoing::{Outgoing, Outstanding};
 use super::stamp::Stamp;
 use crate::interface::{
-    Action, Answer, Change, Context, Delivery, Lane, SendReliable, Step, Timer, Transport,
+    Action, Answer, Context, Delivery, Lane, RelayTransport, SendReliable, Step, Timer, Transport,
 };
 use crate::types::ordered::OrderedSet;
 use crate::types::{
@@ -28,7 +27,7 @@ impl Deliveries {
     pub(crate) fn send(
         &mut self,
         cx: &mut Context<'_>,
-        transport: &mut impl Transport,
+        transport: &mut impl RelayTransport,
         ticket: Ticket,
         send: SendReliable,
     ) {
@@ -176,13 +175,13 @@ impl Deliveries {
     pub(super) fn flush(
         &mut self,
         cx: &mut Context<'_>,
-        transport: &mut impl Transport,
+        transport: &mut impl RelayTransport,
         to: NodeId,
     ) {
         let mut congested = OrderedSet::new();
         self.flush_messages(cx, transport, to, 0..=u64::MAX, &mut congested);
         let places = self.outgoing.get(&to).map(|outgoing| outgoing.newest.unsent());
-        self.flush_newest(cx, transport, to, &places.unwrap_or_default(), &mut congested);
+        self.flush_newest(cx, transport.direct(), to, &places.unwrap_or_default(), &mut congested);
         self.set_timer(cx, to);
     }
 
@@ -190,7 +189,7 @@ impl Deliveries {
     fn flush_messages(
         &mut self,
         cx: &mut Context<'_>,
-        transport: &mut impl Transport,
+        transport: &mut impl RelayTransport,
         to: NodeId,
         mut numbers: RangeInclusive<u64>,
         congested: &mut OrderedSet<Lane>,
@@ -208,7 +207,7 @@ impl Deliveries {
     fn transmit(
         &mut self,
         cx: &mut Context<'_>,
-        transport: &mut impl Transport,
+        transport: &mut impl RelayTransport,
         to: NodeId,
         sequence: u64,
         congested: &mut OrderedSet<Lane>,
@@ -224,9 +223,9 @@ impl Deliveries {
             return ControlFlow::Continue(());
         }
 
-        match transport.transmit(cx, to, lane, frame) {
+        match transport.direct().transmit(cx, to, lane, frame) {
             Ok(connection) => {
-                let is_retransmission = outgoing.sent(sequence, Some(connection), cx.now);
+                let is_retransmission = outgoing.sent(cx, sequence, Some(connection));
                 self.counters.retransmitted += u64::from(is_retransmission);
             }
             // The direct path is unavailable, so relay the message if its options and the
@@ -235,11 +234,10 @@ impl Deliveries {
                 if (may_help_to_relay(&error) || cx.routes.is_paused(to))
                     && outgoing.may_relay(sequence, window) =>
             {
-                if let Some(parcel) = outgoing.parcel(to, sequence) {
-                    cx.change(Change::Relay(Box::new(parcel)));
+                if !self.relay(cx, transport, to, sequence) {
+                    congested.insert(lane);
+                    self.blocked.insert(to);
                 }
-                let is_retransmission = outgoing.sent(sequence, None, cx.now);
-                self.counters.retransmitted += u64::from(is_retransmission);
             }
             Err(CommandError::QueueFull(_) | CommandError::LaneDown(_)) => {
                 congested.insert(lane);
@@ -251,6 +249,43 @@ impl Deliveries {
             Err(_) => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
+    }
+
+    /// Relays one message. Returns `false` if it must wait for the lane to its first relay.
+    fn relay(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl RelayTransport,
+        to: NodeId,
+        sequence: u64,
+    ) -> bool {
+        let Some(outgoing) = self.outgoing.get_mut(&to) else { return true };
+        let Some(parcel) = outgoing.parcel(to, sequence) else { return true };
+        match transport.relay(cx, parcel) {
+            Err(CommandError::QueueFull(_) | CommandError::LaneDown(_)) => return false,
+            Err(CommandError::PayloadTooLarge { .. }) => {
+                self.complete(cx, to, &[sequence], Some(&CommandError::RelayTooLarge(to)));
+            }
+            // Any other error counts as a loss on the path, and probes find out when there is a path again.
+            _ => self.counters.retransmitted += u64::from(outgoing.sent(cx, sequence, None)),
+        }
+        true
+    }
+
+    /// Retries the messages that wait for a lane to their first relay. The receivers may share that
+    /// lane, so the one that has waited longest goes first.
+    pub(super) fn flush_blocked(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl RelayTransport,
+    ) {
+        if self.blocked.is_empty() {
+            return;
+        }
+        let blocked = core::mem::take(&mut self.blocked);
+        let with_time = |to: &NodeId| Some((self.outgoing.get(to)?.relayed_at(), *to));
+        let in_turn = OrderedSet::from_iter(blocked.iter().filter_map(with_time));
+        in_turn.iter().for_each(|(_, to)| self.flush(cx, transport, *to));
     }
 
     pub(super) fn set_timer(&self, cx: &mut Context<'_>, to: NodeId) {
@@ -323,10 +358,11 @@ impl Deliveries {
     pub(crate) fn acknowledged(
         &mut self,
         cx: &mut Context<'_>,
-        transport: &mut impl Transport,
+        transport: &mut impl RelayTransport,
         from: Instance,
         acknowledgement: &Acknowledgement,
     ) {
+        let could_relay_more = self.can_relay_more(cx, from.node);
         let Some(outgoing) = self.outgoing.get_mut(&from.node) else { return };
         let places_before = outgoing.newest.len();
         outgoing.seen(acknowledgement, cx.now);
@@ -337,16 +373,22 @@ impl Deliveries {
 
         let acked = outgoing.acknowledged(acknowledgement, cx.now);
         let rejected = outgoing.rejected(acknowledgement);
+        let answers_probe = outgoing.probed(acknowledgement, cx.now);
         self.counters.acknowledged += acked.len() as u64;
         self.complete(cx, from.node, &acked, None);
         self.complete(cx, from.node, &rejected, Some(&CommandError::NoReceiver(from.node)));
 
+        // Lost messages go before new ones, which may be ordered after them.
+        if answers_probe {
+            self.retransmit(cx, transport, from.node, could_relay_more);
+        }
+
         // The acknowledgement may have freed space in the relay window or in a monotonic window.
-        if self.can_relay_more(cx, from.node) {
+        if !could_relay_more && self.can_relay_more(cx, from.node) {
             return self.flush(cx, transport, from.node);
         }
         let places: Vec<u64> = acknowledgement.newest.iter().map(|(place, _)| *place).collect();
-        self.flush_newest(cx, transport, from.node, &places, &mut OrderedSet::new());
+        self.flush_newest(cx, transport.direct(), from.node, &places, &mut OrderedSet::new());
         self.set_timer(cx, from.node);
     }
 
@@ -375,11 +417,12 @@ impl Deliveries {
     pub(super) fn on_retransmit_timer(
         &mut self,
         cx: &mut Context<'_>,
-        transport: &mut impl Transport,
+        transport: &mut impl RelayTransport,
         to: NodeId,
     ) {
         self.drop_monotonic_if_gone(cx, to);
 
+        let could_relay_more = self.can_relay_more(cx, to);
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let mut expired = outgoing.expired(cx.now);
         self.counters.expired += expired.len() as u64;
@@ -393,19 +436,31 @@ impl Deliveries {
         }
         self.complete(cx, to, &expired, Some(&CommandError::NotAcknowledged(to)));
 
+        self.retransmit(cx, transport, to, could_relay_more);
+        self.remove_if_idle(cx, to);
+    }
+
+    /// Sends the retransmissions and probes that are due. Unless the relay window already had room
+    /// before this input (`could_relay_more`), the messages that wait for it follow.
+    fn retransmit(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl RelayTransport,
+        to: NodeId,
+        could_relay_more: bool,
+    ) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
-        let (messages, places) = outgoing.retransmit(cx);
-        if self.can_relay_more(cx, to) {
+        let (messages, places) = outgoing.retransmit(cx, to);
+        if !could_relay_more && self.can_relay_more(cx, to) {
             self.flush(cx, transport, to);
         } else {
             let mut congested = OrderedSet::new();
             for sequence in messages {
                 self.flush_messages(cx, transport, to, sequence..=sequence, &mut congested);
             }
-            self.flush_newest(cx, transport, to, &places, &mut congested);
+            self.flush_newest(cx, transport.direct(), to, &places, &mut congested);
             self.set_timer(cx, to);
         }
-        self.remove_if_idle(cx, to);
     }
 
     /// Removes the sender state for a disconnected node that has no pending messages. Its last
@@ -417,6 +472,7 @@ impl Deliveries {
         {
             self.used = self.used.max(outgoing.last());
             self.outgoing.remove(&node);
+            self.blocked.remove(&node);
         }
     }
 
@@ -446,12 +502,13 @@ impl Deliveries {
     pub(crate) fn on_drained(
         &mut self,
         cx: &mut Context<'_>,
-        transport: &mut impl Transport,
+        transport: &mut impl RelayTransport,
         node: NodeId,
     ) {
         if self.outgoing.get(&node).is_some_and(Outgoing::has_unsent) {
             self.flush(cx, transport, node);
         }
+        self.flush_blocked(cx, transport);
     }
 }
 

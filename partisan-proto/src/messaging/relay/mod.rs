@@ -533,6 +533,9 @@ impl Relay {
                 RelayMessage::TooLarge { sequence, .. } if is_current_incarnation => {
                     cx.change(Change::RelayTooLarge { to: target, sequence });
                 }
+                RelayMessage::Astray(_) if is_current_incarnation => {
+                    cx.change(Change::RelayAstray { to: target });
+                }
                 _ => {}
             }
             return;
@@ -563,7 +566,8 @@ impl Relay {
             RelayedFrame::Reliable { sequence, .. } if reason == RelayFailure::TooLarge => {
                 RelayMessage::TooLarge { notice, sequence }
             }
-            // The message will be retransmitted, so the nodes only need to remove the path.
+            // The message will be retransmitted, so the nodes only need to remove the path, and its
+            // origin to slow down.
             RelayedFrame::Reliable { .. } | RelayedFrame::Acknowledgement { .. } => {
                 RelayMessage::Astray(notice)
             }
@@ -612,17 +616,8 @@ impl Relay {
                     }
                 }
             }
-            Change::Relay(parcel) => {
-                let to = parcel.to;
-                let cargo = parcel.cargo;
-                // After any other error, `delivery` retransmits the message.
-                if let Err(CommandError::PayloadTooLarge { .. }) =
-                    self.send(cx, transport, (**parcel).clone())
-                    && let RelayedFrame::Reliable { sequence, .. } = cargo
-                {
-                    cx.change(Change::RelayTooLarge { to, sequence });
-                }
-            }
+            // This is an acknowledgement or a probe. The next probe makes up for its loss.
+            Change::Relay(parcel) => _ = self.send(cx, transport, (**parcel).clone()),
             _ => {}
         }
     }

@@ -1,6 +1,7 @@
 //! Extracts the application-level content of frames and of node-local messages.
 
 use partisan_proto::NodeId;
+use partisan_proto::messaging::interposition::Kind;
 use partisan_proto::processes::description::{Meaning, MessageKind, Payload};
 use partisan_proto::types::{ReplyTo, Serial};
 use partisan_proto::wire::{BroadcastMessage, Destination, Frame, ProcessMessage, TargetAt};
@@ -32,7 +33,9 @@ impl Recording {
                 let remark = format!("acknowledged, number {}", header.sequence);
                 message(to, &header.destination, payload, Some(remark))
             }
-            Frame::Relayed { header, payload } if !header.cargo.acknowledges() => {
+            Frame::Relayed { header, payload }
+                if matches!(Kind::of(frame), Some((Kind::Relayed(_), _))) =>
+            {
                 let remark = format!("relayed from {} to {}", header.id.origin, header.target);
                 message(header.target, &header.destination, payload, Some(remark))
             }

@@ -5,6 +5,7 @@ mod endpoint;
 mod fairness;
 mod limited_link;
 mod memory;
+mod repeats;
 mod slow_receivers;
 mod yielding;
 

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use super::*;
 use crate::interface::Environment;
 use crate::interface::testing::{id, instance};
-use crate::interface::{Lane, Send};
+use crate::interface::{Lane, Parcel, Send, Transport};
 use crate::types::{ConnectionId, Member, NodeSpec};
 use crate::wire::Frame;
 
@@ -17,17 +17,21 @@ struct FullLanes {
     attempts: u64,
     /// The origins of the causal dependencies in the attempted frames.
     origins: Vec<Instance>,
+    /// How many more messages the lane to the first relay accepts, and the targets of those so far.
+    relay_room: usize,
+    relayed_to: Vec<NodeId>,
 }
 
 impl Transport for FullLanes {
     fn transmit(
         &mut self,
-        _: &mut Context<'_>,
+        cx: &mut Context<'_>,
         to: NodeId,
         _: Lane,
         frame: Frame,
     ) -> Result<ConnectionId, CommandError> {
         self.attempts += 1;
+        cx.routes.check(to)?;
         if let Frame::Reliable { header, .. } = frame
             && let Some(causal) = header.causal
         {
@@ -46,6 +50,19 @@ impl Transport for FullLanes {
 
     fn members(&self) -> Vec<Member> {
         Vec::new()
+    }
+}
+
+impl RelayTransport for FullLanes {
+    fn direct(&mut self) -> &mut impl Transport {
+        self
+    }
+
+    fn relay(&mut self, _: &mut Context<'_>, parcel: Parcel) -> Result<(), CommandError> {
+        self.relay_room =
+            self.relay_room.checked_sub(1).ok_or(CommandError::QueueFull(parcel.to))?;
+        self.relayed_to.push(parcel.to);
+        Ok(())
     }
 }
 
@@ -88,6 +105,43 @@ fn an_acknowledgement_does_not_retry_the_backlog() {
 
     let nothing = Acknowledgement { upto: 0, also: Default::default(), newest: Default::default() };
     deliveries.acknowledged(&mut node.context(), &mut lanes, instance(1), &nothing);
+    assert_eq!(lanes.attempts, 0);
+}
+
+/// A sender with ten messages for each of two nodes, which wait for the lane to their relay.
+fn relayed_backlog() -> (Environment, Deliveries) {
+    let config = Config::default();
+    let mut node = Environment::numbered(0, &config);
+    let mut deliveries = Deliveries::new(&config);
+    for number in 0..20 {
+        let to = id(2 + number as usize % 2);
+        let message = SendReliable { relay: true, ..SendReliable::new(to, "waits") };
+        deliveries.send(&mut node.context(), &mut FullLanes::default(), Ticket(number), message);
+    }
+    (node, deliveries)
+}
+
+#[test]
+fn receivers_take_turns_on_the_lane_to_their_relay() {
+    let (mut node, mut deliveries) = relayed_backlog();
+    let mut lanes = FullLanes::default();
+    for _ in 0..4 {
+        node.now += Duration::from_millis(1);
+        lanes.relay_room = 1;
+        deliveries.on_drained(&mut node.context(), &mut lanes, id(1));
+    }
+
+    let [first, second] = [id(2).min(id(3)), id(2).max(id(3))];
+    assert_eq!(lanes.relayed_to, [first, second, first, second]);
+}
+
+#[test]
+fn an_acknowledgement_does_not_retry_the_messages_that_wait_for_their_relay() {
+    let (mut node, mut deliveries) = relayed_backlog();
+    let mut lanes = FullLanes::default();
+
+    let nothing = Acknowledgement { upto: 0, also: Default::default(), newest: Default::default() };
+    deliveries.acknowledged(&mut node.context(), &mut lanes, instance(2), &nothing);
     assert_eq!(lanes.attempts, 0);
 }
 

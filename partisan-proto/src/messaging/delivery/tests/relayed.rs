@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 
 use super::*;
 use crate::connections::tests::net::Shared;
-use crate::types::Incarnation;
+use crate::types::{ConnectionId, Incarnation};
 use crate::wire::{Frame, RelayHeader, RelayId, RelayedFrame};
 
 /// Three nodes in a line. The first and the last are not connected.
@@ -107,7 +107,86 @@ fn a_lost_acknowledgement_is_repeated_without_a_second_delivery() {
 
     assert!(delivered(&mut net, 2).is_empty());
     assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 3]);
+    assert_eq!(
+        net.node(0).counters().delivery.retransmitted,
+        0,
+        "a probe draws the acknowledgement"
+    );
     assert_clean(&net);
+}
+
+/// A node's connections on the channel of the messages.
+fn wide_lanes(net: &Net, index: usize) -> Vec<(usize, ConnectionId)> {
+    let connections = net.node(index).connections().into_iter();
+    connections.filter(|it| it.channel == ChannelId(2)).map(|it| (index, it.connection)).collect()
+}
+
+#[test]
+fn a_message_that_is_queued_behind_a_relay_is_not_retransmitted() {
+    let mut net = line(&config());
+    net.late = wide_lanes(&net, 2);
+    send_all(&mut net, 9);
+    net.run_for(10 * SECOND);
+
+    net.late.clear();
+    let held = net.take_held();
+    net.release(held);
+    net.run_for(SECOND);
+    assert_arrived(&mut net, 9);
+    assert_eq!(net.node(0).counters().delivery.retransmitted, 0);
+    assert_eq!(net.node(2).counters().delivery.refused, 0, "probes do not count");
+}
+
+#[test]
+fn a_lost_message_is_retransmitted_on_time_while_others_flow() {
+    for ordered in [false, true] {
+        let mut net = line(&config());
+        net.mute = vec![2];
+        send(&mut net, 0, SendReliable { ordered, ..relayed(2, 1) });
+        net.settle();
+        net.mute.clear();
+
+        for number in 2..=11 {
+            assert_eq!(net.node(0).counters().delivery.retransmitted, 0);
+            net.run_for(SECOND / 10);
+            send(&mut net, 0, SendReliable { ordered, key: Some(1), ..relayed(2, number) });
+        }
+        net.run_for(Duration::ZERO);
+        assert_eq!(net.node(0).counters().delivery.retransmitted, 1);
+        assert_arrived(&mut net, 11);
+    }
+}
+
+#[test]
+fn large_messages_wait_for_the_congestion_window_and_small_ones_do_not() {
+    let mut net = line(&config());
+    for number in 1..=3 {
+        let payload = vec![number; 600 << 10].into();
+        send(&mut net, 0, SendReliable { payload, ..relayed(2, number) });
+    }
+    send(&mut net, 0, relayed(2, 4));
+    send(&mut net, 0, SendReliable { ordered: true, ..relayed(2, 5) });
+    net.settle();
+    assert_eq!(delivered(&mut net, 2), [1, 2, 4]);
+
+    net.run_for(Duration::ZERO);
+    assert_eq!(delivered(&mut net, 2), [3, 5]);
+    assert_clean(&net);
+}
+
+#[test]
+fn a_message_waits_for_room_in_the_queue_to_its_first_relay() {
+    let mut net = line(&config());
+    let lanes = wide_lanes(&net, 0);
+    lanes.iter().for_each(|&(_, connection)| net.handle(0, Event::Congested { connection }));
+    send_all(&mut net, 9);
+    net.run_for(2 * SECOND);
+    assert_eq!(net.node(0).counters().relay.sent, 0);
+
+    lanes.iter().for_each(|&(_, connection)| net.handle(0, Event::Drained { connection }));
+    net.run_for(Duration::ZERO);
+    assert_arrived(&mut net, 9);
+    assert_eq!(net.node(0).counters().delivery.retransmitted, 0);
 }
 
 #[test]

@@ -1,0 +1,426 @@
+//! Tells a relayed message that is still queued on its path from one that was dropped.
+//!
+//! The sender sees only the first of the queues on the path. So a message that has timed out is not
+//! retransmitted until a *probe* has followed it to the receiver. Each lane is FIFO on each hop, so
+//! the probe's answer proves that nothing before it is queued any more, and it acknowledges all that
+//! has arrived. If the path stays silent for `retransmit_most`, it is retransmitted anyway.
+//!
+//! A probe is an empty acknowledged message for a process that does not exist, and takes a sequence
+//! number. Nodes of all releases answer it: they reject it, or before 0.1.2 they acknowledge it.
+//!
+//! Relays apply no backpressure, and `relay_window` large messages would overflow their send queues.
+//! So a congestion window limits the bytes on the path, as in TCP. It begins at the size of a send
+//! queue, grows while acknowledgements are prompt, and halves when a relay reports a drop. It also
+//! bounds what is repeated in vain when the path changes, so that a probe overtakes its messages.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use super::progress::{PROBE_OWNER, probe_after};
+use super::receivers::NO_RECEIVER;
+use crate::channels::routing::select_lane;
+use crate::config::{Config, DeliveryConfig};
+use crate::interface::{Lane, Parcel};
+use crate::types::ordered::OrderedMap;
+use crate::types::{ChannelId, Duration, Incarnation, Instant, NodeId};
+use crate::wire::{Acknowledgement, Destination, ProcessAt, RelayedFrame, Terms};
+
+const PROBE_RECEIVER: ProcessAt = ProcessAt { birth: Incarnation::NONE, serial: PROBE_OWNER };
+/// Beyond this many unanswered probes, the oldest is forgotten.
+const MAX_PROBES: usize = 1 << 10;
+/// The first congestion window, in bytes: the default size of a send queue.
+const INITIAL_WINDOW_BYTES: usize = 1 << 20;
+/// A message of at most this size need not wait for the congestion window, so that a large one does
+/// not delay other lanes.
+pub(super) const MAX_SMALL_BYTES: usize = 4 << 10;
+/// The smallest congestion window, in bytes. Eight of them fit in a send queue of the default size.
+const MIN_WINDOW_BYTES: usize = 128 << 10;
+/// The congestion window grows by one byte for this many that leave the path.
+const WINDOW_GROWTH_RATIO: usize = 4;
+
+/// A channel and the index of one of its lanes.
+type LaneIndex = (ChannelId, usize);
+
+/// What the sender knows about the relays that lead to one receiver.
+#[derive(Debug, Hash)]
+pub(super) struct RelayPath {
+    /// The messages that may still be queued on the path, by sequence number.
+    queued: OrderedMap<u64, Queued>,
+    queued_bytes: usize,
+    /// The congestion window.
+    max_bytes: usize,
+    lanes: OrderedMap<LaneIndex, LaneProbing>,
+    /// The lane and the send time of each unanswered probe, by sequence number.
+    probes: OrderedMap<u64, (LaneIndex, Instant)>,
+    /// When the last acknowledgement arrived.
+    heard_at: Instant,
+    /// When the last message was sent.
+    pub(super) used_at: Instant,
+}
+
+#[derive(Debug, Hash)]
+struct Queued {
+    channel: ChannelId,
+    /// The lanes that it may take. Without an ordering key, each hop chooses any.
+    lanes: Range<usize>,
+    sent_at: Instant,
+    /// When it is old enough for a probe.
+    probe_at: Instant,
+    bytes: usize,
+}
+
+#[derive(Debug, Default, Hash)]
+struct LaneProbing {
+    /// All that was sent before this time has left the path.
+    passed_before: Instant,
+    probed_at: Instant,
+    /// How many probes were sent since the receiver was last heard.
+    attempts: u32,
+}
+
+impl RelayPath {
+    pub(super) const fn new() -> Self {
+        Self {
+            queued: OrderedMap::new(),
+            queued_bytes: 0,
+            max_bytes: INITIAL_WINDOW_BYTES,
+            lanes: OrderedMap::new(),
+            probes: OrderedMap::new(),
+            heard_at: Instant::ZERO,
+            used_at: Instant::ZERO,
+        }
+    }
+
+    /// Whether the congestion window admits another message. It may be of any size.
+    pub(super) const fn has_room(&self) -> bool {
+        self.queued_bytes < self.max_bytes
+    }
+
+    pub(super) fn may_be_queued(&self, sequence: u64) -> bool {
+        self.queued.contains_key(&sequence)
+    }
+
+    /// The messages that may still be queued, in ascending order.
+    pub(super) fn queued(&self) -> impl Iterator<Item = u64> {
+        self.queued.keys().copied()
+    }
+
+    pub(super) const fn queued_count(&self) -> usize {
+        self.queued.len()
+    }
+
+    pub(super) fn on_sent(
+        &mut self,
+        now: Instant,
+        config: &Config,
+        sequence: u64,
+        Lane { channel, key }: Lane,
+        bytes: usize,
+    ) {
+        let count = lane_count(config, channel);
+        let lanes = key.map(|key| select_lane(key, count)).map_or(0..count, |lane| lane..lane + 1);
+        let probe_at = now + probe_after(&config.delivery);
+        self.queued.insert(sequence, Queued { channel, lanes, sent_at: now, probe_at, bytes });
+        self.queued_bytes += bytes;
+        self.used_at = now;
+    }
+
+    /// Handles a message that was acknowledged or has failed.
+    pub(super) fn on_completed(&mut self, sequence: u64) {
+        let Some(Queued { sent_at, probe_at, bytes, .. }) = self.forget(sequence) else { return };
+        // On a slow path, a window beyond one send queue would only overflow that queue.
+        let is_prompt = (sent_at..probe_at).contains(&self.heard_at);
+        let max = if is_prompt { usize::MAX } else { self.max_bytes.max(INITIAL_WINDOW_BYTES) };
+        self.max_bytes = self.max_bytes.saturating_add(bytes / WINDOW_GROWTH_RATIO).min(max);
+    }
+
+    /// Handles a message that will be retransmitted.
+    pub(super) fn on_abandoned(&mut self, sequence: u64) {
+        self.forget(sequence);
+    }
+
+    /// Halves the congestion window, because a relay could not forward a message.
+    pub(super) fn on_dropped(&mut self) {
+        self.max_bytes = MIN_WINDOW_BYTES.max(self.max_bytes.min(self.queued_bytes) / 2);
+    }
+
+    /// Handles an acknowledgement. Returns whether it answers a probe.
+    pub(super) fn on_acknowledgement(&mut self, now: Instant, ack: &Acknowledgement) -> bool {
+        self.heard_at = now;
+        if self.probes.is_empty() {
+            return false;
+        }
+
+        let rejected = ack.newest.iter().filter(|(place, _)| *place == NO_RECEIVER);
+        let rejected = rejected.map(|(_, sequence)| (*sequence, *sequence));
+        let ranges = ack.also.iter().copied().chain([(0, ack.upto)]).chain(rejected);
+        let mut is_answer = false;
+        for (first, last) in ranges.filter(|(first, last)| first <= last) {
+            for (_, (lane, sent_at)) in self.probes.range(first..=last) {
+                let lane = self.lanes.entry(*lane).or_default();
+                lane.passed_before = lane.passed_before.max(*sent_at);
+                is_answer = true;
+            }
+        }
+
+        if is_answer {
+            let lanes = core::mem::take(&mut self.lanes);
+            let passed_before =
+                |lane| lanes.get(&lane).map_or(Instant::ZERO, |it| it.passed_before);
+            self.probes.retain(|_, (lane, sent_at)| passed_before(*lane) < *sent_at);
+            self.retain(|it| it.lanes().any(|lane| passed_before(lane) <= it.sent_at));
+            self.lanes = lanes;
+        }
+        is_answer
+    }
+
+    /// Returns the probes to send, each with its lane and its sequence number. `last` is the last
+    /// sequence number that was assigned.
+    pub(super) fn poll(
+        &mut self,
+        now: Instant,
+        config: &Config,
+        last: &mut u64,
+    ) -> Vec<(Lane, u64)> {
+        let delivery = &config.delivery;
+        let heard_at = self.heard_at;
+        self.retain(|it| now < it.sent_at.max(heard_at) + delivery.retransmit_most);
+
+        let mut probes = Vec::new();
+        for queued in self.queued.values().filter(|it| it.probe_at <= now) {
+            for index in queued.lanes() {
+                let lane = self.lanes.entry(index).or_default();
+                if lane.passed_before <= queued.sent_at && lane.take_turn(now, heard_at, delivery) {
+                    *last += 1;
+                    self.probes.insert(*last, (index, now));
+                    probes.push((lane_at(config, index), *last));
+                }
+            }
+        }
+
+        while self.probes.len() > MAX_PROBES {
+            self.probes.pop_first();
+        }
+        probes
+    }
+
+    fn forget(&mut self, sequence: u64) -> Option<Queued> {
+        self.queued.remove(&sequence).inspect(|queued| self.queued_bytes -= queued.bytes)
+    }
+
+    fn retain(&mut self, may_be_queued: impl Fn(&Queued) -> bool) {
+        self.queued.retain(|_, queued| may_be_queued(queued));
+        self.queued_bytes = self.queued.values().map(|queued| queued.bytes).sum();
+    }
+}
+
+impl Queued {
+    fn lanes(&self) -> impl Iterator<Item = LaneIndex> {
+        self.lanes.clone().map(|lane| (self.channel, lane))
+    }
+}
+
+impl LaneProbing {
+    /// Whether the next probe is due, in which case it counts as sent.
+    ///
+    /// A probe for a dead node floods the cluster, so the interval doubles after every second one.
+    /// Half of the probes then go exactly when a message to a connected node would be retransmitted.
+    fn take_turn(&mut self, now: Instant, heard_at: Instant, config: &DeliveryConfig) -> bool {
+        let attempts = if heard_at > self.probed_at { 0 } else { self.attempts };
+        let backoff = probe_after(config).saturating_mul(1 << (attempts / 2).min(16));
+        let interval = backoff.clamp(Duration::from_nanos(1), config.retransmit_most);
+        let is_due = self.attempts == 0 || self.probed_at + interval <= now;
+        if is_due {
+            self.probed_at = now;
+            self.attempts = attempts.saturating_add(1);
+        }
+        is_due
+    }
+}
+
+/// Packages a probe for the relay component. `floor` is the lowest unacknowledged sequence number.
+pub(super) fn probe(to: NodeId, Lane { channel, key }: Lane, sequence: u64, floor: u64) -> Parcel {
+    let cargo = RelayedFrame::Reliable { sequence, floor, terms: Terms::default() };
+    let destination = Destination::Process(PROBE_RECEIVER);
+    Parcel { to, channel, key, cargo, destination, payload: Bytes::new() }
+}
+
+#[inline]
+pub(crate) fn is_relayed_probe(destination: &Destination, payload: &[u8]) -> bool {
+    payload.is_empty() && *destination == Destination::Process(PROBE_RECEIVER)
+}
+
+fn lane_count(config: &Config, channel: ChannelId) -> usize {
+    config.channels.options(channel).map_or(1, |options| options.parallelism.into())
+}
+
+/// Finds an ordering key that selects this lane on each hop.
+fn lane_at(config: &Config, (channel, index): LaneIndex) -> Lane {
+    let count = lane_count(config, channel);
+    let key = (0..=u64::MAX).find(|key| select_lane(*key, count) == index);
+    Lane { channel, key: key.filter(|_| count > 1) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connections::tests::net::channels;
+    use crate::types::Bounded;
+
+    const NARROW: Lane = Lane { channel: ChannelId::DEFAULT, key: None };
+    const WIDE: Lane = Lane { channel: ChannelId(2), key: None };
+
+    /// A path, and the last sequence number.
+    struct Sender {
+        config: Config,
+        path: RelayPath,
+        last: u64,
+    }
+
+    impl Sender {
+        fn new() -> Self {
+            let config = Config { channels: channels(&[("wide", 4)]), ..Config::default() };
+            Self { config, path: RelayPath::new(), last: 0 }
+        }
+
+        fn send(&mut self, millis: u64, lane: Lane, bytes: usize) -> u64 {
+            self.last += 1;
+            self.path.on_sent(at(millis), &self.config, self.last, lane, bytes);
+            self.last
+        }
+
+        fn poll(&mut self, millis: u64) -> Vec<(Lane, u64)> {
+            self.path.poll(at(millis), &self.config, &mut self.last)
+        }
+
+        fn reject(&mut self, millis: u64, probe: u64) -> bool {
+            let newest = Bounded::from_first([(NO_RECEIVER, probe)]);
+            let ack = Acknowledgement { upto: 0, also: Bounded::default(), newest };
+            self.path.on_acknowledgement(at(millis), &ack)
+        }
+
+        /// The times of the probes in a span of milliseconds.
+        fn probe_times(&mut self, span: Range<u64>) -> Vec<u64> {
+            span.step_by(250).filter(|millis| !self.poll(*millis).is_empty()).collect()
+        }
+    }
+
+    fn at(millis: u64) -> Instant {
+        Instant::ZERO + Duration::from_millis(millis)
+    }
+
+    #[test]
+    fn an_answer_covers_only_the_messages_before_its_probe() {
+        let mut sender = Sender::new();
+        sender.send(0, NARROW, 1);
+        let [(_, probe)] = sender.poll(500)[..] else { panic!() };
+        let later = sender.send(500, NARROW, 1);
+        sender.poll(1_000);
+
+        assert!(!sender.reject(1_100, later));
+        assert!(sender.reject(1_200, probe));
+        assert_eq!(Vec::from_iter(sender.path.queued()), [later]);
+    }
+
+    #[test]
+    fn a_node_before_0_1_2_answers_a_probe_by_acknowledging_it() {
+        let mut sender = Sender::new();
+        let message = sender.send(0, NARROW, 1);
+        let [(_, probe)] = sender.poll(500)[..] else { panic!() };
+
+        let also = Bounded::from_first([(probe, probe)]);
+        let ack = Acknowledgement { upto: 0, also, newest: Bounded::default() };
+        assert!(sender.path.on_acknowledgement(at(600), &ack));
+        assert!(!sender.path.may_be_queued(message));
+    }
+
+    #[test]
+    fn a_message_waits_for_the_probes_of_all_lanes_that_it_may_have_taken() {
+        let mut sender = Sender::new();
+        let unkeyed = sender.send(0, WIDE, 1);
+        let keyed = sender.send(0, Lane { key: Some(77), ..WIDE }, 1);
+
+        let mut probes = sender.poll(500);
+        assert_eq!(probes.len(), 4);
+        probes.sort_by_key(|(lane, _)| select_lane(lane.key.unwrap(), 4) != select_lane(77, 4));
+        for (_, probe) in probes {
+            assert!(sender.path.may_be_queued(unkeyed));
+            sender.reject(600, probe);
+            assert!(!sender.path.may_be_queued(keyed));
+        }
+        assert!(!sender.path.may_be_queued(unkeyed));
+    }
+
+    #[test]
+    fn probes_slow_down_only_while_the_receiver_is_silent() {
+        let mut sender = Sender::new();
+        sender.send(0, NARROW, 1);
+        let times = [500, 1_000, 2_000, 3_000, 5_000, 7_000, 11_000, 15_000];
+        assert_eq!(sender.probe_times(0..16_000), times);
+
+        sender.reject(15_900, u64::MAX);
+        assert_eq!(sender.probe_times(16_000..17_000), [16_000, 16_500]);
+    }
+
+    #[test]
+    fn a_message_counts_as_lost_after_the_longest_timeout_of_silence() {
+        let mut sender = Sender::new();
+        let message = sender.send(0, NARROW, 1);
+        sender.reject(10_000, u64::MAX);
+        for (millis, may_be_queued) in [(39_999, true), (40_000, false)] {
+            sender.poll(millis);
+            assert_eq!(sender.path.may_be_queued(message), may_be_queued);
+        }
+    }
+
+    #[test]
+    fn unanswered_probes_are_bounded() {
+        let mut sender = Sender::new();
+        sender.send(0, NARROW, 1);
+        for second in 1..=2 * MAX_PROBES as u64 {
+            sender.reject(1_000 * second, u64::MAX);
+            sender.poll(1_000 * second + 1);
+        }
+        assert_eq!(sender.path.probes.len(), MAX_PROBES);
+    }
+
+    #[test]
+    fn the_window_begins_at_one_send_queue_and_only_prompt_answers_raise_it_further() {
+        for (millis, growth) in [(499, 1 << 20), (500, 0)] {
+            let mut sender = Sender::new();
+            assert!(sender.path.has_room());
+            let message = sender.send(0, NARROW, 4 << 20);
+            assert!(!sender.path.has_room());
+
+            sender.reject(millis, u64::MAX);
+            sender.path.on_completed(message);
+            assert_eq!(sender.path.max_bytes, INITIAL_WINDOW_BYTES + growth);
+        }
+    }
+
+    #[test]
+    fn a_drop_halves_the_window_and_it_recovers_on_a_slow_path_too() {
+        let mut sender = Sender::new();
+        let messages = [(); 4].map(|()| sender.send(0, NARROW, 1 << 20));
+        let windows = [(); 4].map(|()| {
+            sender.path.on_dropped();
+            sender.path.max_bytes >> 10
+        });
+        assert_eq!(windows, [512, 256, 128, 128]);
+
+        sender.reject(9_000, u64::MAX);
+        messages.into_iter().for_each(|message| sender.path.on_completed(message));
+        assert_eq!(sender.path.max_bytes, INITIAL_WINDOW_BYTES);
+    }
+
+    #[test]
+    fn a_refused_message_frees_the_window_once_it_has_left_the_path() {
+        let mut sender = Sender::new();
+        sender.send(0, NARROW, 4 << 20);
+        let [(_, probe)] = sender.poll(500)[..] else { panic!() };
+        sender.reject(600, probe);
+        assert!(sender.path.has_room());
+    }
+}
