@@ -32,6 +32,8 @@ impl FlowControl {
     ) {
         let mut not_found = Vec::new();
         let mut in_transit = Vec::new();
+        let mut library_ids = Vec::new();
+        let mut library_bytes = 0;
         for wanted @ &Wanted { id, .. } in all {
             if self.check_in_flight(cx, from, id) {
                 in_transit.push(id);
@@ -45,6 +47,8 @@ impl FlowControl {
                     in_transit.push(id);
                 }
             } else if let Some(message) = log.cache().get(id) {
+                library_ids.push(id);
+                library_bytes += message.payload.len();
                 self.send_requested(cx, log, from, replayed(message));
             } else if !fetch(cx, wanted) {
                 not_found.push(id);
@@ -55,6 +59,11 @@ impl FlowControl {
             self.send_hole(cx, log, from, *first);
         }
         send_not_found(cx, from, not_found);
+
+        // Many messages of the library take as long as a large one.
+        if library_bytes >= LARGE_PAYLOAD {
+            in_transit.append(&mut library_ids);
+        }
 
         // The notices go before the queued payloads, because their connection may share a slow network link
         // with the lane.
