@@ -28,7 +28,8 @@ pub struct DeliveryConfig {
     /// `retransmit_interval`).
     #[serde(with = "duration_text")]
     pub retransmit_after: Duration,
-    /// The maximum retransmission timeout. Default 30 s.
+    /// The maximum retransmission timeout. A relayed message is retransmitted after this long even
+    /// if no probe was answered. Default 30 s.
     #[doc(alias = "max_retransmit_interval")]
     #[serde(with = "duration_text")]
     pub retransmit_most: Duration,

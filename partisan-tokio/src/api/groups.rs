@@ -193,7 +193,7 @@ impl Node {
     }
 
     /// Unregisters the cluster name of a local process (`global:unregister_name/1`). This may take
-    /// effect even if the future is dropped.
+    /// effect even if the future is dropped. It waits as [`Node::register_in_cluster`] does.
     ///
     /// # Errors
     /// [`GroupError`].
@@ -207,7 +207,8 @@ impl Node {
         self.call_groups(request).await
     }
 
-    /// The process with this cluster name (`global:whereis_name/1`), as far as this node knows.
+    /// The process with this cluster name (`global:whereis_name/1`), as far as this node knows. On a
+    /// node that has just joined, this waits for as long as new pages of names keep arriving.
     ///
     /// # Errors
     /// [`GroupError`].

@@ -245,11 +245,9 @@ impl Outgoing {
 
     /// Whether a relayable message is not being relayed yet, and the relay window is not full.
     pub(super) fn can_relay_another(&self, window: usize) -> bool {
-        self.relayable > self.relayed && self.relayed < window && self.has_room_on_path()
-    }
-
-    fn has_room_on_path(&self) -> bool {
-        self.path.as_ref().is_none_or(|path| path.has_room())
+        self.relayable > self.relayed
+            && self.relayed < window
+            && self.path.as_ref().is_none_or(|path| path.has_room_for_all())
     }
 
     /// When the last message was relayed, if any of the current backlog was.
@@ -298,10 +296,14 @@ impl Outgoing {
     /// Whether this message is relayable and the relay window is not full.
     pub(super) fn may_relay(&self, sequence: u64, window: usize) -> bool {
         let Some(message) = self.messages.get(sequence) else { return false };
+        let has_room = || self.path.as_ref().is_none_or(|it| it.has_room(message.lane.channel));
         // The receiver could only buffer an ordered message that overtakes its predecessor.
-        let may_overtake = !message.ordered || self.unsent.first().is_none_or(|it| *it >= sequence);
-        let is_exempt = message.payload.len() <= MAX_SMALL_BYTES && may_overtake;
-        message.relay && self.relayed < window && (is_exempt || self.has_room_on_path())
+        let is_exempt = || {
+            let predecessor = self.terms(sequence, message).order.and_then(|order| order.after);
+            message.payload.len() <= MAX_SMALL_BYTES
+                && predecessor.is_none_or(|it| !self.unsent.contains(&it))
+        };
+        message.relay && self.relayed < window && (has_room() || is_exempt())
     }
 
     /// Whether this message is in flight through relays.

@@ -8,10 +8,11 @@
 //! A probe is an empty acknowledged message for a process that does not exist, and takes a sequence
 //! number. Nodes of all releases answer it: they reject it, or before 0.1.2 they acknowledge it.
 //!
-//! Relays apply no backpressure, and `relay_window` large messages would overflow their send queues.
-//! So a congestion window limits the bytes on the path, as in TCP. It begins at the size of a send
-//! queue, grows while acknowledgements are prompt, and halves when a relay reports a drop. It also
-//! bounds what is repeated in vain when the path changes, so that a probe overtakes its messages.
+//! Relays apply no backpressure, and `relay_window` large messages can overflow their send queues.
+//! Once that has happened, a congestion window limits the bytes of each channel on the path, as in
+//! TCP. It halves for each drop that a relay has reported, and grows while acknowledgements are
+//! prompt. A relay also reports a message that it had to flood, so the reports count only when a
+//! message turns out to be missing.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -30,8 +31,8 @@ use crate::wire::{Acknowledgement, Destination, ProcessAt, RelayedFrame, Terms};
 const PROBE_RECEIVER: ProcessAt = ProcessAt { birth: Incarnation::NONE, serial: PROBE_OWNER };
 /// Beyond this many unanswered probes, the oldest is forgotten.
 const MAX_PROBES: usize = 1 << 10;
-/// The first congestion window, in bytes: the default size of a send queue.
-const INITIAL_WINDOW_BYTES: usize = 1 << 20;
+/// The default size of a send queue, in bytes.
+const SEND_QUEUE_BYTES: usize = 1 << 20;
 /// A message of at most this size need not wait for the congestion window, so that a large one does
 /// not delay other lanes.
 pub(super) const MAX_SMALL_BYTES: usize = 4 << 10;
@@ -48,9 +49,10 @@ type LaneIndex = (ChannelId, usize);
 pub(super) struct RelayPath {
     /// The messages that may still be queued on the path, by sequence number.
     queued: OrderedMap<u64, Queued>,
-    queued_bytes: usize,
-    /// The congestion window.
-    max_bytes: usize,
+    /// The congestion window. `None` until a relay has overflowed.
+    max_bytes: Option<usize>,
+    /// What the window becomes if the reported drops are real.
+    max_bytes_after_drops: Option<usize>,
     lanes: OrderedMap<LaneIndex, LaneProbing>,
     /// The lane and the send time of each unanswered probe, by sequence number.
     probes: OrderedMap<u64, (LaneIndex, Instant)>,
@@ -84,8 +86,8 @@ impl RelayPath {
     pub(super) const fn new() -> Self {
         Self {
             queued: OrderedMap::new(),
-            queued_bytes: 0,
-            max_bytes: INITIAL_WINDOW_BYTES,
+            max_bytes: None,
+            max_bytes_after_drops: None,
             lanes: OrderedMap::new(),
             probes: OrderedMap::new(),
             heard_at: Instant::ZERO,
@@ -93,9 +95,23 @@ impl RelayPath {
         }
     }
 
-    /// Whether the congestion window admits another message. It may be of any size.
-    pub(super) const fn has_room(&self) -> bool {
-        self.queued_bytes < self.max_bytes
+    /// Whether the congestion window admits another message of a channel. It may be of any size.
+    pub(super) fn has_room(&self, channel: ChannelId) -> bool {
+        self.max_bytes.is_none_or(|max| {
+            let of_channel = self.queued.values().filter(|it| it.channel == channel);
+            of_channel.map(|it| it.bytes).sum::<usize>() < max
+        })
+    }
+
+    /// Whether the congestion window admits another message of every channel.
+    pub(super) fn has_room_for_all(&self) -> bool {
+        self.max_bytes.is_none_or(|max| self.most_bytes_of_a_channel() < max)
+    }
+
+    fn most_bytes_of_a_channel(&self) -> usize {
+        let mut by_channel = OrderedMap::<ChannelId, usize>::new();
+        self.queued.values().for_each(|it| *by_channel.entry(it.channel).or_default() += it.bytes);
+        by_channel.values().copied().max().unwrap_or(0)
     }
 
     pub(super) fn may_be_queued(&self, sequence: u64) -> bool {
@@ -123,27 +139,33 @@ impl RelayPath {
         let lanes = key.map(|key| select_lane(key, count)).map_or(0..count, |lane| lane..lane + 1);
         let probe_at = now + probe_after(&config.delivery);
         self.queued.insert(sequence, Queued { channel, lanes, sent_at: now, probe_at, bytes });
-        self.queued_bytes += bytes;
         self.used_at = now;
     }
 
     /// Handles a message that was acknowledged or has failed.
     pub(super) fn on_completed(&mut self, sequence: u64) {
-        let Some(Queued { sent_at, probe_at, bytes, .. }) = self.forget(sequence) else { return };
+        let Some(Queued { sent_at, probe_at, bytes, .. }) = self.queued.remove(&sequence) else {
+            return;
+        };
+        let Some(window) = &mut self.max_bytes else { return };
         // On a slow path, a window beyond one send queue would only overflow that queue.
         let is_prompt = (sent_at..probe_at).contains(&self.heard_at);
-        let max = if is_prompt { usize::MAX } else { self.max_bytes.max(INITIAL_WINDOW_BYTES) };
-        self.max_bytes = self.max_bytes.saturating_add(bytes / WINDOW_GROWTH_RATIO).min(max);
+        let max = if is_prompt { usize::MAX } else { SEND_QUEUE_BYTES.max(*window) };
+        *window = window.saturating_add(bytes / WINDOW_GROWTH_RATIO).min(max);
     }
 
     /// Handles a message that will be retransmitted.
     pub(super) fn on_abandoned(&mut self, sequence: u64) {
-        self.forget(sequence);
+        self.queued.remove(&sequence);
+        self.max_bytes = self.max_bytes_after_drops.take().or(self.max_bytes);
     }
 
-    /// Halves the congestion window, because a relay could not forward a message.
+    /// Handles a relay's report that it could not forward a message.
     pub(super) fn on_dropped(&mut self) {
-        self.max_bytes = MIN_WINDOW_BYTES.max(self.max_bytes.min(self.queued_bytes) / 2);
+        let window = self.max_bytes_after_drops.unwrap_or_else(|| {
+            self.most_bytes_of_a_channel().min(self.max_bytes.unwrap_or(usize::MAX))
+        });
+        self.max_bytes_after_drops = Some(MIN_WINDOW_BYTES.max(window / 2));
     }
 
     /// Handles an acknowledgement. Returns whether it answers a probe.
@@ -170,7 +192,7 @@ impl RelayPath {
             let passed_before =
                 |lane| lanes.get(&lane).map_or(Instant::ZERO, |it| it.passed_before);
             self.probes.retain(|_, (lane, sent_at)| passed_before(*lane) < *sent_at);
-            self.retain(|it| it.lanes().any(|lane| passed_before(lane) <= it.sent_at));
+            self.queued.retain(|_, it| it.lanes().any(|lane| passed_before(lane) <= it.sent_at));
             self.lanes = lanes;
         }
         is_answer
@@ -186,7 +208,7 @@ impl RelayPath {
     ) -> Vec<(Lane, u64)> {
         let delivery = &config.delivery;
         let heard_at = self.heard_at;
-        self.retain(|it| now < it.sent_at.max(heard_at) + delivery.retransmit_most);
+        self.queued.retain(|_, it| now < it.sent_at.max(heard_at) + delivery.retransmit_most);
 
         let mut probes = Vec::new();
         for queued in self.queued.values().filter(|it| it.probe_at <= now) {
@@ -204,15 +226,6 @@ impl RelayPath {
             self.probes.pop_first();
         }
         probes
-    }
-
-    fn forget(&mut self, sequence: u64) -> Option<Queued> {
-        self.queued.remove(&sequence).inspect(|queued| self.queued_bytes -= queued.bytes)
-    }
-
-    fn retain(&mut self, may_be_queued: impl Fn(&Queued) -> bool) {
-        self.queued.retain(|_, queued| may_be_queued(queued));
-        self.queued_bytes = self.queued.values().map(|queued| queued.bytes).sum();
     }
 }
 
@@ -386,41 +399,44 @@ mod tests {
         assert_eq!(sender.path.probes.len(), MAX_PROBES);
     }
 
-    #[test]
-    fn the_window_begins_at_one_send_queue_and_only_prompt_answers_raise_it_further() {
-        for (millis, growth) in [(499, 1 << 20), (500, 0)] {
-            let mut sender = Sender::new();
-            assert!(sender.path.has_room());
-            let message = sender.send(0, NARROW, 4 << 20);
-            assert!(!sender.path.has_room());
+    /// A sender whose relay has dropped some of four messages of 1 MiB, the first among them.
+    fn overflowed(drops: usize) -> (Sender, [u64; 4]) {
+        let mut sender = Sender::new();
+        let messages = [(); 4].map(|()| sender.send(0, NARROW, 1 << 20));
+        (0..drops).for_each(|_| sender.path.on_dropped());
+        assert!(sender.path.has_room_for_all(), "the relay may have flooded them");
+        sender.path.on_abandoned(messages[0]);
+        (sender, messages)
+    }
 
+    #[test]
+    fn each_drop_halves_the_window_once_a_message_is_missing() {
+        let windows = [0, 1, 2, 9].map(|drops| overflowed(drops).0.path.max_bytes);
+        assert_eq!(windows, [None, Some(2 << 20), Some(1 << 20), Some(128 << 10)]);
+    }
+
+    #[test]
+    fn a_full_window_blocks_no_other_channel() {
+        let (Sender { path, .. }, _) = overflowed(2);
+        assert!(!path.has_room(NARROW.channel) && !path.has_room_for_all());
+        assert!(path.has_room(WIDE.channel));
+    }
+
+    #[test]
+    fn only_prompt_answers_raise_the_window_beyond_one_send_queue() {
+        for (millis, growth) in [(499, 256 << 10), (500, 0)] {
+            let (mut sender, messages) = overflowed(2);
             sender.reject(millis, u64::MAX);
-            sender.path.on_completed(message);
-            assert_eq!(sender.path.max_bytes, INITIAL_WINDOW_BYTES + growth);
+            sender.path.on_completed(messages[1]);
+            assert_eq!(sender.path.max_bytes, Some(SEND_QUEUE_BYTES + growth));
         }
     }
 
     #[test]
-    fn a_drop_halves_the_window_and_it_recovers_on_a_slow_path_too() {
-        let mut sender = Sender::new();
-        let messages = [(); 4].map(|()| sender.send(0, NARROW, 1 << 20));
-        let windows = [(); 4].map(|()| {
-            sender.path.on_dropped();
-            sender.path.max_bytes >> 10
-        });
-        assert_eq!(windows, [512, 256, 128, 128]);
-
-        sender.reject(9_000, u64::MAX);
-        messages.into_iter().for_each(|message| sender.path.on_completed(message));
-        assert_eq!(sender.path.max_bytes, INITIAL_WINDOW_BYTES);
-    }
-
-    #[test]
     fn a_refused_message_frees_the_window_once_it_has_left_the_path() {
-        let mut sender = Sender::new();
-        sender.send(0, NARROW, 4 << 20);
+        let (mut sender, _) = overflowed(2);
         let [(_, probe)] = sender.poll(500)[..] else { panic!() };
         sender.reject(600, probe);
-        assert!(sender.path.has_room());
+        assert!(sender.path.has_room_for_all());
     }
 }

@@ -581,7 +581,7 @@ impl GroupServer {
         let me = cx.me().node;
         let version_of = |node| {
             let listed = known.iter().find(|state| state.node == node);
-            listed.map(|state| state.version).or(all.then_some(0))
+            listed.map(|state| state.version).or_else(|| all.then_some(0))
         };
         if self.sent_changes.may_be_queued(now, to, version_of) {
             return;

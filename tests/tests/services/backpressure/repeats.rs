@@ -106,9 +106,9 @@ fn large_relayed_messages_slow_down_for_a_slow_second_hop() {
             let nodes: [Node; 3] = star(&simulation).await?;
             simulation.network().slow(id(0), id(2), Some(500_000));
 
-            // The link needs 38 s.
+            // The link needs 38 s. The relay drops a part of the first 64 messages.
             let (time, retransmitted) = relay(&nodes, 300, 64_000, ordered).await?;
-            assert!(time < 40 * SECOND && retransmitted == 0, "{time:?}, {retransmitted}");
+            assert!(time < 40 * SECOND && retransmitted < 64, "{time:?}, {retransmitted}");
             Ok(())
         });
     }
@@ -133,7 +133,7 @@ fn senders_that_overflow_a_relay_together_slow_down() {
         let time = began.elapsed();
         let retransmitted = senders.map(|it| it.counters().protocol.delivery.retransmitted);
         let total: u64 = retransmitted.iter().sum();
-        assert!(time < 35 * SECOND && total < 120, "{time:?}, {retransmitted:?}");
+        assert!(time < 35 * SECOND && total < 240, "{time:?}, {retransmitted:?}");
         Ok(())
     });
 }
@@ -152,6 +152,24 @@ fn relayed_messages_wait_for_their_own_queue_even_if_they_exceed_it() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn large_messages_for_an_absent_name_delay_no_other_relayed_message() {
+    sweep(async |simulation| {
+        let nodes: [Node; 3] = star(&simulation).await?;
+        let destination = Destination::name("absent").unwrap();
+        let refused = SendReliable { destination, ..relayed(400_000, false) };
+        let mut handles = Vec::new();
+        for _ in 0..6 {
+            handles.push(nodes[1].begin_reliable(refused.clone()).await?);
+            pass(ms(20)).await;
+        }
+
+        let (time, _) = relay(&nodes, 1, 8_000, true).await?;
+        assert!(time < ms(100), "{time:?}");
+        Ok(())
+    });
 }
 
 #[test]

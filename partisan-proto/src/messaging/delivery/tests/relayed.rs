@@ -158,20 +158,14 @@ fn a_lost_message_is_retransmitted_on_time_while_others_flow() {
 }
 
 #[test]
-fn large_messages_wait_for_the_congestion_window_and_small_ones_do_not() {
+fn large_messages_wait_for_no_congestion_window_until_a_relay_overflows() {
     let mut net = line(&config());
     for number in 1..=3 {
         let payload = vec![number; 600 << 10].into();
         send(&mut net, 0, SendReliable { payload, ..relayed(2, number) });
     }
-    send(&mut net, 0, relayed(2, 4));
-    send(&mut net, 0, SendReliable { ordered: true, ..relayed(2, 5) });
     net.settle();
-    assert_eq!(delivered(&mut net, 2), [1, 2, 4]);
-
-    net.run_for(Duration::ZERO);
-    assert_eq!(delivered(&mut net, 2), [3, 5]);
-    assert_clean(&net);
+    assert_eq!(delivered(&mut net, 2), [1, 2, 3]);
 }
 
 #[test]
