@@ -147,6 +147,16 @@ fn replies_to_a_round_are_routed_around_a_frozen_node() {
     assert!(trial.ledger().subscribers.values().all(|it| it.since.is_some()));
 }
 
+/// Whether a path of sessions leads from one node to another around a third.
+fn has_path_around(world: &World, from: usize, to: usize, around: usize) -> bool {
+    let mut reached = vec![from];
+    let mut others = Vec::from_iter(world.live().filter(|node| ![from, around].contains(node)));
+    while let Some(node) = reached.pop_if(|node| *node != to) {
+        reached.extend(others.extract_if(.., |other| world.is_connected(node, *other)));
+    }
+    !reached.is_empty()
+}
+
 /// The frozen node may delay group updates, rounds, or the replies to rounds.
 #[test]
 #[ignore = "long tier"]
@@ -166,6 +176,10 @@ fn a_new_publisher_reaches_its_subscriber_whichever_other_node_is_frozen() {
             let node = world.add_node();
             world.join(node, 0);
             world.run_for(20 * SECOND);
+            // With three neighbors for each node, one node sometimes holds the overlay together.
+            if !has_path_around(&world, node, 1, frozen) {
+                continue;
+            }
 
             world.pause(frozen);
             let (server, options) = Service::Topics.program();
@@ -186,7 +200,7 @@ fn a_new_publisher_reaches_its_subscriber_whichever_other_node_is_frozen() {
 #[ignore = "long tier"]
 fn an_answer_that_overtakes_the_search_still_reaches_the_new_server() {
     const NODES: usize = 12;
-    for (seed, slow) in (0..3).flat_map(|seed| (0..NODES).map(move |slow| (seed, slow))) {
+    let round_frames = |seed, slow: Option<usize>| {
         let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
         let config = Config { manager, ..Config::default() }.into();
         let options = WorldOptions { seed, config, ..WorldOptions::default() };
@@ -200,16 +214,24 @@ fn an_answer_that_overtakes_the_search_still_reaches_the_new_server() {
             move |sent: &InFlight<'_>| sent.from == node && wire_tag(sent) == Some(ROUND);
         let round_frames = count_frames(&mut world, is_own_round);
         world.rule(move |sent: &InFlight<'_>| match wire_tag(sent) {
-            Some(ROUND) if sent.to == slow => Verdict::Delay(SECOND / 50),
+            Some(ROUND) if Some(sent.to) == slow => Verdict::Delay(SECOND / 50),
             _ => Verdict::Pass,
         });
         for (server, options) in [Service::Groups, Service::Topics].map(Service::program) {
             world.spawn_with(node, server, options);
         }
         publish(&mut world, &trial, node, 1);
-        assert_eq!(events(&trial), [Message(0)], "seed {seed}: rounds reach node {slow} late");
-        // The search and its receipt, to each of three neighbors.
-        assert_eq!(round_frames.get(), 2 * 3, "seed {seed}: rounds reach node {slow} late");
+        assert_eq!(events(&trial), [Message(0)], "seed {seed}: rounds reach {slow:?} late");
+        round_frames.get()
+    };
+
+    for seed in 0..3 {
+        // Most overlays need only the search and its receipt, to each of three neighbors.
+        let usual = round_frames(seed, None);
+        for slow in 0..NODES {
+            let frames = round_frames(seed, Some(slow));
+            assert!(frames <= usual, "seed {seed}, node {slow}: {frames} frames, not {usual}");
+        }
     }
 }
 
