@@ -34,6 +34,7 @@ impl FlowControl {
         let mut in_transit = Vec::new();
         let mut library_ids = Vec::new();
         let mut library_bytes = 0;
+        let mut are_all_sent = true;
         for wanted @ &Wanted { id, .. } in all {
             if self.check_in_flight(cx, from, id) {
                 in_transit.push(id);
@@ -49,7 +50,7 @@ impl FlowControl {
             } else if let Some(message) = log.cache().get(id) {
                 library_ids.push(id);
                 library_bytes += message.payload.len();
-                self.send_requested(cx, log, from, replayed(message));
+                are_all_sent &= self.send_requested(cx, log, from, replayed(message));
             } else if !fetch(cx, wanted) {
                 not_found.push(id);
             }
@@ -60,8 +61,9 @@ impl FlowControl {
         }
         send_not_found(cx, from, not_found);
 
-        // Many messages of the library take as long as a large one.
-        if library_bytes >= LARGE_PAYLOAD {
+        // Many messages of the library take as long as a large one. A notice covers the rest of its
+        // request, so it would delay the retry of one that was held back.
+        if library_bytes >= LARGE_PAYLOAD && are_all_sent {
             in_transit.append(&mut library_ids);
         }
 
@@ -139,14 +141,14 @@ impl FlowControl {
     }
 
     /// Sends a requested message that is not under flow control: one of the library, or one from a store.
-    /// If the lane is congested, the neighbor retries later.
+    /// If the lane is congested, the neighbor retries later. Returns whether it was sent.
     pub(crate) fn send_requested(
         &mut self,
         cx: &mut Env<'_>,
         log: &Log,
         node: NodeId,
         message: BroadcastMessage,
-    ) {
+    ) -> bool {
         let BroadcastMessage { id, handler, hops, .. } = message;
         match self.lanes.select(cx, node, (id, handler), hops, message.frame_len()) {
             Ok(_) if message.payload.len() >= LARGE_PAYLOAD => send_in_transit(cx, node, id),
@@ -155,11 +157,13 @@ impl FlowControl {
             Err(_) => send_not_found(cx, node, alloc::vec![id]),
         }
 
-        if self.push(cx, node, &[Arc::new(message)]).is_ok() && !cx.handlers.is_library(handler) {
+        let is_sent = self.push(cx, node, &[Arc::new(message)]).is_ok();
+        if is_sent && !cx.handlers.is_library(handler) {
             self.windows.open(log.cache(), id.origin, cx.now);
             self.start_ticking(cx);
             self.on_sent(cx, node, id.origin, (id.sequence, id.sequence));
         }
+        is_sent
     }
 }
 
