@@ -245,9 +245,12 @@ impl Outgoing {
 
     /// Whether a relayable message is not being relayed yet, and the relay window is not full.
     pub(super) fn can_relay_another(&self, window: usize) -> bool {
-        self.relayable > self.relayed
-            && self.relayed < window
-            && self.path.as_ref().is_none_or(|path| path.has_room_for_all())
+        self.relayable > self.relayed && self.relayed < window
+    }
+
+    /// Whether the congestion window of some channel is full.
+    pub(super) fn is_path_full(&self) -> bool {
+        self.path.as_ref().is_some_and(|path| !path.has_room_for_all())
     }
 
     /// When the last message was relayed, if any of the current backlog was.

@@ -362,7 +362,7 @@ impl Deliveries {
         from: Instance,
         acknowledgement: &Acknowledgement,
     ) {
-        let could_relay_more = self.can_relay_more(cx, from.node);
+        let could_relay_more = self.has_room_in_all_windows(cx, from.node);
         let Some(outgoing) = self.outgoing.get_mut(&from.node) else { return };
         let places_before = outgoing.newest.len();
         outgoing.seen(acknowledgement, cx.now);
@@ -413,6 +413,11 @@ impl Deliveries {
             && cx.routes.session(to).is_none()
     }
 
+    /// Like [`Self::can_relay_more`], and no message can be waiting for a congestion window either.
+    fn has_room_in_all_windows(&self, cx: &Context<'_>, to: NodeId) -> bool {
+        self.can_relay_more(cx, to) && !self.outgoing.get(&to).is_some_and(Outgoing::is_path_full)
+    }
+
     /// Fails expired messages and retransmits those that were not acknowledged.
     pub(super) fn on_retransmit_timer(
         &mut self,
@@ -422,7 +427,7 @@ impl Deliveries {
     ) {
         self.drop_monotonic_if_gone(cx, to);
 
-        let could_relay_more = self.can_relay_more(cx, to);
+        let could_relay_more = self.has_room_in_all_windows(cx, to);
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let mut expired = outgoing.expired(cx.now);
         self.counters.expired += expired.len() as u64;
@@ -440,8 +445,8 @@ impl Deliveries {
         self.remove_if_idle(cx, to);
     }
 
-    /// Sends the retransmissions and probes that are due. Unless the relay window already had room
-    /// before this input (`could_relay_more`), the messages that wait for it follow.
+    /// Sends the retransmissions and probes that are due. Unless all windows already had room
+    /// before this input (`could_relay_more`), the messages that wait for them follow.
     fn retransmit(
         &mut self,
         cx: &mut Context<'_>,

@@ -173,6 +173,28 @@ fn large_messages_for_an_absent_name_delay_no_other_relayed_message() {
 }
 
 #[test]
+#[ignore = "long tier"]
+fn a_full_congestion_window_delays_no_burst_of_small_messages() {
+    sweep(async |simulation| {
+        let nodes: [Node; 3] = star(&simulation).await?;
+        simulation.network().slow(id(0), id(2), Some(500_000));
+        let mut inbox = nodes[2].inbox()?;
+        tokio::spawn(async move { while inbox.recv().await.is_some() {} });
+        let mut handles = Vec::new();
+        for _ in 0..50 {
+            handles.push(nodes[1].begin_reliable(relayed(200_000, false)).await?);
+        }
+        pass(6 * SECOND).await;
+
+        // They exceed `relay_window`, and share only the relay's queue with 14 s of large messages.
+        let began = Instant::now();
+        try_join_all((0..100).map(|_| nodes[1].send_reliable(relayed(100, false)))).await?;
+        assert!(began.elapsed() < 6 * SECOND, "{:?}", began.elapsed());
+        Ok(())
+    });
+}
+
+#[test]
 fn interposers_do_not_see_relayed_probes() {
     sweep(async |simulation| {
         let nodes: [Node; 3] = star(&simulation).await?;
