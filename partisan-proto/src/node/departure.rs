@@ -135,7 +135,7 @@ impl Parts<'_> {
     }
 
     pub(super) fn on_confirmation(&mut self, cx: &mut Context<'_>, timer: TimerId) {
-        self.fire_at_once(cx, timer);
+        self.fire_at_once(cx, timer, Bytes::new());
         self.optional.get_or_create(cx).departure.unconfirmed.remove(&timer.owner);
         self.continue_departure(cx);
     }
@@ -146,14 +146,14 @@ impl Parts<'_> {
         timer: TimerId,
         has_unsent: bool,
     ) {
-        self.fire_at_once(cx, timer);
+        self.fire_at_once(cx, timer, Notice::write_grace(self.optional.grace));
         self.optional.get_or_create(cx).departure.publisher = has_unsent.then_some(timer.owner);
     }
 
     /// Ends a timer that stands for a message to the node.
-    fn fire_at_once(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+    fn fire_at_once(&mut self, cx: &mut Context<'_>, timer: TimerId, payload: Bytes) {
         if self.optional.get_or_create(cx).processes.is_alive(timer.owner) {
-            let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
+            let signal = Signal::Timer { number: timer.number, payload };
             cx.act(Action::Signal { process: timer.owner, signal });
         }
     }

@@ -62,6 +62,15 @@ impl Notice {
         cx.send_after(Duration::ZERO, (cx.me().node, name), payload);
     }
 
+    /// The payload with which the timer of that report fires: how long the node would wait.
+    pub(crate) fn write_grace(grace: Duration) -> Bytes {
+        MARK.write(&grace)
+    }
+
+    pub(crate) fn read_grace(payload: &[u8]) -> Option<Duration> {
+        MARK.read(payload)
+    }
+
     /// Whether a timer for this target is such a report to the node `me`.
     pub(crate) fn is_unsent_report(target: &Target, me: NodeId) -> bool {
         is_named(target, me, UNSENT)

@@ -36,6 +36,8 @@ pub(super) struct RelayBuffers {
     released: Released,
     /// Whether the node knows that a leave or a shutdown must wait. No buffer is begun before that.
     pub(super) is_reported: bool,
+    /// Whether it would wait for long enough.
+    pub(super) is_grace_enough: bool,
 }
 
 #[derive(Debug, Default)]
@@ -99,7 +101,9 @@ impl RelayBuffers {
         to.when_full == WhenFull::Miss
             && match self.by_server.get(&to.server) {
                 Some(it) => it.copies.len() < MAX_COPIES && it.bytes + length <= MAX_BYTES,
-                None => is_reply_late && self.is_reported && length <= MAX_BYTES,
+                None => {
+                    is_reply_late && self.is_reported && self.is_grace_enough && length <= MAX_BYTES
+                }
             }
     }
 

@@ -157,7 +157,8 @@
 //!
 //! The buffer for a node holds 256 copies or 256 KiB. A copy counts as missed once it has been there
 //! for 5 s and publishers skip that node. A leave or a graceful shutdown waits for the buffer until
-//! publishers skip the node, within the process grace period.
+//! publishers skip the node, and while its copies are being sent, within the process
+//! grace period. With a grace period under 1.7 s, nothing is buffered.
 //!
 //! Actors and endpoints publish through their node's topic server, which judges progress only by
 //! acknowledgments. It may therefore skip a healthy node whose lane is congested with other

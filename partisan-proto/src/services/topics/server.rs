@@ -246,6 +246,7 @@ impl TopicServer {
             {
                 self.on_fast_tick(cx);
             }
+            Signal::Timer { payload, .. } => self.on_report_answered(payload),
 
             Signal::Down { number, .. } => {
                 self.discovery.directory.on_down(*number);

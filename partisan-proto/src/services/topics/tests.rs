@@ -397,6 +397,8 @@ fn a_relay_buffer_is_bounded_and_later_copies_wait_for_the_confirmation_of_its_r
 
     assert!(!buffers.accepts(to, 100, true), "a shutdown would not wait");
     buffers.is_reported = true;
+    assert!(!buffers.accepts(to, 100, true), "nor for long enough");
+    buffers.is_grace_enough = true;
     assert!(!buffers.accepts(to, 100, false) && !buffers.accepts(to, 300 << 10, true));
 
     let mut count = 0;

@@ -225,9 +225,10 @@ fn an_answer_that_overtakes_the_search_still_reaches_the_new_server() {
         round_frames.get()
     };
 
-    for seed in 0..3 {
-        // Most overlays need only the search and its receipt, to each of three neighbors.
-        let usual = round_frames(seed, None);
+    // Most overlays need only the search and its receipt, to each of three neighbors.
+    let undelayed = [0, 1, 2].map(|seed| (seed, round_frames(seed, None)));
+    assert!(undelayed.iter().any(|(_, frames)| *frames == 2 * 3), "{undelayed:?}");
+    for (seed, usual) in undelayed {
         for slow in 0..NODES {
             let frames = round_frames(seed, Some(slow));
             assert!(frames <= usual, "seed {seed}, node {slow}: {frames} frames, not {usual}");

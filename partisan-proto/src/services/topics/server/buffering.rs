@@ -4,12 +4,12 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::TopicServer;
+use super::{TICK, TopicServer};
 use crate::processes::ActorContext;
 use crate::processes::host::Notice;
 use crate::services::topics::audiences::Receiver;
 use crate::services::topics::peer::Peer;
-use crate::services::topics::{CopyWay, Draft, TopicName, WaitingCopy, WhenFull};
+use crate::services::topics::{CopyWay, Draft, NODE_PATIENCE, TopicName, WaitingCopy, WhenFull};
 use crate::types::Instant;
 
 impl TopicServer {
@@ -39,6 +39,14 @@ impl TopicServer {
         let peer = self.peers.get(&to.server);
         let is_late = peer.is_some_and(|peer| peer.progress.is_reply_late(now, self.rtt));
         self.buffers.accepts(to, length, is_late)
+    }
+
+    /// Handles the node's answer to a report. If a shutdown would not wait as long as publishers do,
+    /// nothing is buffered.
+    pub(super) fn on_report_answered(&mut self, payload: &[u8]) {
+        if let Some(grace) = Notice::read_grace(payload) {
+            self.buffers.is_grace_enough = grace >= TICK + self.rtt.scale(NODE_PATIENCE);
+        }
     }
 
     /// Sends the copies for the nodes that have replied, and drops the old ones for silent nodes.
