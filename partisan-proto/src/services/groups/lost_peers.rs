@@ -58,15 +58,23 @@ impl GroupServer {
     /// Expires silent nodes and old tombstones. If that leaves no connected server, this one begins again as
     /// after an isolation, so that cluster names wait until it has caught up.
     pub(super) fn expire_records(&mut self, cx: &mut ActorContext<'_>) {
-        let had_neighbor = self.connected_servers().next().is_some();
+        let neighbors = Vec::from_iter(self.connected_servers());
         let needed = self.transfers.needed_tombstones(cx.now());
         let left = self.records.expire(cx.now(), cx.me().node, &needed);
         self.propagate(cx, left);
 
-        if had_neighbor && self.connected_servers().next().is_none() {
+        if !neighbors.is_empty() && self.connected_servers().next().is_none() {
             self.begin_greeting(cx);
             if let Some(catch_up) = &mut self.catch_up {
                 self.topology.peers.keys().for_each(|node| catch_up.on_node_up(cx.now(), *node));
+            }
+            return;
+        }
+
+        // After a stall of the whole cluster, some neighbors may just have been heard before the others.
+        for node in neighbors {
+            if self.records.is_dead(node) {
+                self.invite(cx, node);
             }
         }
     }
