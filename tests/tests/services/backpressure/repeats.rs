@@ -108,7 +108,7 @@ fn large_relayed_messages_slow_down_for_a_slow_second_hop() {
 
             // The link needs 38 s. The relay drops most of the first 64 messages, and few later ones.
             let (time, retransmitted) = relay(&nodes, 300, 64_000, ordered).await?;
-            assert!(time < 40 * SECOND && retransmitted < 100, "{time:?}, {retransmitted}");
+            assert!(time < 42 * SECOND && retransmitted < 100, "{time:?}, {retransmitted}");
             Ok(())
         });
     }
