@@ -138,7 +138,7 @@ fn deduplication_by_payload_is_found() {
 #[ignore = "long tier"]
 fn a_receiver_that_ignores_incarnations_is_found() {
     let runs = mesh(3, Load::Processes, &[Crash]);
-    find(Bug::IgnoresIncarnations, &runs, ViolationKind::Acknowledgement, &[]);
+    find(Bug::IgnoresIncarnations, &runs, ViolationKind::Acknowledgement, &["crash", "crash"]);
 }
 
 #[test]
