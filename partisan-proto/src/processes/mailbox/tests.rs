@@ -11,8 +11,8 @@ use crate::types::{Epoch, HandlerId, Incarnation, Instance, Instant, MessageId, 
 use crate::wire::{BatchBuilder, BroadcastMessage, Destination};
 
 static INBOX: Destination = Destination::Inbox;
-const PLAIN: Arrival<'static> = Arrival::Plain(&INBOX);
-const INDIRECT: Arrival<'static> = Arrival::Indirect(&INBOX);
+static PLAIN: Arrival<'static> = Arrival::Plain(&INBOX);
+static INDIRECT: Arrival<'static> = Arrival::Indirect(&INBOX);
 const TWO: Load = Load { messages: 2, bytes: 1000 };
 const HOLD: bool = true;
 const RESUME: bool = false;
