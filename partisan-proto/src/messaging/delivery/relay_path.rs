@@ -9,10 +9,15 @@
 //! number. Nodes of all releases answer it: they reject it, or before 0.1.2 they acknowledge it.
 //!
 //! Relays apply no backpressure, and `relay_window` large messages can overflow their send queues.
-//! Once that has happened, a congestion window limits the bytes of each channel on the path, as in
-//! TCP. It halves for each drop that a relay has reported, and grows while acknowledgements are
-//! prompt. A relay also reports a message that it had to flood, so the reports count only when a
-//! message turns out to be missing.
+//! So once a message is missing, a congestion window limits the bytes of each channel on the path, as
+//! in TCP:
+//!
+//! - **Slow start.** The window begins small, and doubles with each round trip. Relays drop flooded
+//!   messages without a report, and a flooded probe can overtake them on another path. Repeating them
+//!   all at once would overflow a slow path.
+//! - **After an overflow,** it halves for each drop that a relay has reported, and grows while
+//!   acknowledgements are prompt. A relay also reports a message that it had to flood, so the reports
+//!   count only when a message turns out to be missing.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -38,7 +43,7 @@ const SEND_QUEUE_BYTES: usize = 1 << 20;
 pub(super) const MAX_SMALL_BYTES: usize = 4 << 10;
 /// The smallest congestion window, in bytes. Eight of them fit in a send queue of the default size.
 const MIN_WINDOW_BYTES: usize = 128 << 10;
-/// The congestion window grows by one byte for this many that leave the path.
+/// After slow start, the congestion window grows by one byte for this many that leave the path.
 const WINDOW_GROWTH_RATIO: usize = 4;
 
 /// A channel and the index of one of its lanes.
@@ -49,8 +54,10 @@ type LaneIndex = (ChannelId, usize);
 pub(super) struct RelayPath {
     /// The messages that may still be queued on the path, by sequence number.
     queued: OrderedMap<u64, Queued>,
-    /// The congestion window. `None` until a relay has overflowed.
+    /// The congestion window. `None` until a message is missing.
     max_bytes: Option<usize>,
+    /// Whether slow start is over.
+    has_overflowed: bool,
     /// What the window becomes if the reported drops are real.
     max_bytes_after_drops: Option<usize>,
     lanes: OrderedMap<LaneIndex, LaneProbing>,
@@ -58,6 +65,8 @@ pub(super) struct RelayPath {
     probes: OrderedMap<u64, (LaneIndex, Instant)>,
     /// When the last acknowledgement arrived.
     heard_at: Instant,
+    /// The shortest time from a message to its acknowledgement.
+    min_delay: Duration,
     /// When the last message was sent.
     pub(super) used_at: Instant,
 }
@@ -87,10 +96,12 @@ impl RelayPath {
         Self {
             queued: OrderedMap::new(),
             max_bytes: None,
+            has_overflowed: false,
             max_bytes_after_drops: None,
             lanes: OrderedMap::new(),
             probes: OrderedMap::new(),
             heard_at: Instant::ZERO,
+            min_delay: Duration::MAX,
             used_at: Instant::ZERO,
         }
     }
@@ -147,17 +158,30 @@ impl RelayPath {
         let Some(Queued { sent_at, probe_at, bytes, .. }) = self.queued.remove(&sequence) else {
             return;
         };
+        let delay = self.heard_at.since(sent_at);
+        if self.heard_at >= sent_at {
+            self.min_delay = self.min_delay.min(delay);
+        }
         let Some(window) = &mut self.max_bytes else { return };
-        // On a slow path, a window beyond one send queue would only overflow that queue.
+
+        // On a slow path, a window beyond one send queue would only overflow that queue. On a long
+        // path the answers are late too, but their delay does not grow with the window.
         let is_prompt = (sent_at..probe_at).contains(&self.heard_at);
-        let max = if is_prompt { usize::MAX } else { SEND_QUEUE_BYTES.max(*window) };
-        *window = window.saturating_add(bytes / WINDOW_GROWTH_RATIO).min(max);
+        let is_long = !self.has_overflowed && delay / 2 < self.min_delay;
+        let max = if is_prompt || is_long { usize::MAX } else { SEND_QUEUE_BYTES.max(*window) };
+        let growth = if self.has_overflowed { bytes / WINDOW_GROWTH_RATIO } else { bytes };
+        *window = window.saturating_add(growth).min(max);
     }
 
     /// Handles a message that will be retransmitted.
     pub(super) fn on_abandoned(&mut self, sequence: u64) {
         self.queued.remove(&sequence);
-        self.max_bytes = self.max_bytes_after_drops.take().or(self.max_bytes);
+        if let Some(window) = self.max_bytes_after_drops.take() {
+            self.max_bytes = Some(window);
+            self.has_overflowed = true;
+        } else if !self.has_overflowed {
+            self.max_bytes = Some(MIN_WINDOW_BYTES);
+        }
     }
 
     /// Handles a relay's report that it could not forward a message.
@@ -412,7 +436,20 @@ mod tests {
     #[test]
     fn each_drop_halves_the_window_once_a_message_is_missing() {
         let windows = [0, 1, 2, 9].map(|drops| overflowed(drops).0.path.max_bytes);
-        assert_eq!(windows, [None, Some(2 << 20), Some(1 << 20), Some(128 << 10)]);
+        assert_eq!(windows, [Some(128 << 10), Some(2 << 20), Some(1 << 20), Some(128 << 10)]);
+    }
+
+    #[test]
+    fn slow_start_exceeds_one_send_queue_only_while_the_delay_has_not_doubled() {
+        for (millis, growth) in [(9_999, 1 << 20), (10_000, 0)] {
+            let (mut sender, messages) = overflowed(0);
+            assert!(!sender.path.has_room_for_all());
+            for (millis, message) in [(5_000, messages[1]), (millis, messages[2])] {
+                sender.reject(millis, u64::MAX);
+                sender.path.on_completed(message);
+            }
+            assert_eq!(sender.path.max_bytes, Some(MIN_WINDOW_BYTES + (1 << 20) + growth));
+        }
     }
 
     #[test]
