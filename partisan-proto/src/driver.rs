@@ -163,6 +163,7 @@ pub mod services {
         groups::{OFFER_PATIENCE, Recipient},
         leases::Clocks,
     };
+    pub use crate::services::client::open_calls::OpenCalls;
     #[doc(hidden)]
     pub use crate::services::{client::any_call::AnyCall, keyed::lanes::CallLanes};
     #[cfg_attr(not(api_check), doc(hidden))]

@@ -13,6 +13,7 @@ use super::{Endpoint, EndpointEvent};
 use crate::interface::{Lane, Server, Signal, SpawnOptions};
 use crate::node::built_in;
 use crate::processes::{ActorContext, Input};
+use crate::services::client::open_calls::OpenCalls;
 use crate::services::client::{Downs, Request, ServiceError, Source, check_fan_out};
 use crate::services::keyed::{Attempt, DirectCalls, Verdict};
 use crate::types::ordered::OrderedMap;
@@ -36,6 +37,7 @@ pub(super) struct Requests {
     pub(super) keyed: OrderedMap<ProcessId, DirectCalls>,
     pub(super) handles: Handles,
     pub(super) downs: Downs,
+    open_calls: OpenCalls,
 }
 
 #[derive(Debug)]
@@ -226,7 +228,8 @@ impl Endpoint {
     }
 
     /// Starts the servers that a request needs, and makes its first call.
-    pub(super) fn begin<T: Send + 'static>(&mut self, ticket: Ticket, request: Request<T>) {
+    pub(super) fn begin<T: Send + 'static>(&mut self, ticket: Ticket, mut request: Request<T>) {
+        request.count_in(&self.requests.open_calls);
         let channels = &self.node.config().channels;
         let mut result = request.channel().map_or(Ok(()), |it| check_fan_out(channels, it));
         for service in request.services() {

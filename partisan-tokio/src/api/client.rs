@@ -27,6 +27,11 @@ impl Node {
         coop::consume_budget().await;
 
         // Fast path: answer a group query from the local server's shared state, without a call.
+        if request.needs_turn()
+            && let Some(server) = self.driver.services.groups.get()
+        {
+            request.take_turn_in(&mut server.write());
+        }
         if request.is_about_groups()
             && let Some(server) = self.driver.services.groups.get()
             && let server = server.read()

@@ -8,7 +8,7 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock, Weak};
 
-use partisan_proto::driver::services::{Downs, Draft};
+use partisan_proto::driver::services::{Downs, Draft, OpenCalls};
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol,
@@ -37,6 +37,7 @@ pub(crate) struct Services {
     pub(crate) groups: Slot<GroupServer>,
     pub(crate) topics: Slot<TopicServer>,
     pub(crate) downs: Mutex<Downs>,
+    pub(crate) open_calls: OpenCalls,
     /// The tasks on which the renewal of leases depends.
     pub(super) priority: PriorityTasks,
     publish_locks: Arc<PublishLocks>,

@@ -345,9 +345,12 @@ async fn a_call_to_any_member_waits_for_one_and_fails_over() {
     assert_eq!(pool.call(&()).await.ok(), local.process());
     let spread = pool.spread().on(a.channel("bulk").unwrap());
     assert_ne!(spread.call(&()).await.unwrap(), spread.call(&()).await.unwrap());
+    let balanced = pool.balanced();
+    let (first, second) = tokio::join!(balanced.call(&()), balanced.call(&()));
+    assert_ne!(first.unwrap(), second.unwrap(), "the second call sees that the first is open");
 
     remote.stop(ExitReason::Normal, DEADLINE).await.unwrap();
-    for _ in 0..2 {
-        assert_eq!(spread.call(&()).await.ok(), local.process());
+    for pool in [&spread, &spread, &balanced, &balanced] {
+        assert_eq!(pool.call(&()).await.ok(), local.process());
     }
 }

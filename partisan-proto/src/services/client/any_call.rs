@@ -4,10 +4,13 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::Group;
+use super::open_calls::OpenCall;
+use super::{Group, OpenCalls};
 use crate::interface::Lane;
 use crate::processes::behaviour::ServerRef;
-use crate::services::groups::{Choice, GroupServer, MemberProtocol, MemberReply, MemberRequest};
+use crate::services::groups::{
+    Choice, GroupServer, MemberProtocol, MemberReply, MemberRequest, Policy,
+};
 use crate::types::planted::ExtraBug;
 use crate::types::{
     CallError, ChannelId, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId,
@@ -25,11 +28,17 @@ pub struct AnyCall {
     payload: Bytes,
     channel: ChannelId,
     step: Step,
+    /// The last time that the driver has told.
+    now: Instant,
     time_left: Duration,
     /// `None` until the driver first tells the time.
     deadline: Option<Instant>,
     /// The error of the last attempt. No attempt so far has run.
     last_error: Option<CallError>,
+    /// The node's counts, if the call is balanced.
+    open_calls: Option<OpenCalls>,
+    /// Makes the current attempt count in them.
+    open: Option<OpenCall>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,25 +49,29 @@ enum Step {
 }
 
 impl AnyCall {
-    pub(super) fn new(
-        group: &Group,
-        prefers_local: bool,
-        payload: Bytes,
-        timeout: Duration,
-    ) -> Self {
+    pub(super) fn new(group: &Group, policy: Policy, payload: Bytes, timeout: Duration) -> Self {
         Self {
-            choice: Choice { group: group.name().clone(), prefers_local, tried: Vec::new() },
+            choice: Choice { group: group.name().clone(), policy, tried: Vec::new(), overloads: 0 },
             payload,
             channel: group.channel(),
             step: Step::Choose,
+            now: Instant::ZERO,
             time_left: timeout,
             deadline: None,
             last_error: None,
+            open_calls: None,
+            open: None,
         }
+    }
+
+    /// Gives a balanced call the counts of its node.
+    pub fn count_in(&mut self, open_calls: &OpenCalls) {
+        self.open_calls = (self.choice.policy == Policy::Balanced).then(|| open_calls.clone());
     }
 
     /// Tells the call the current time. The timeout counts from the first such time.
     pub fn set_time(&mut self, now: Instant) {
+        self.now = now;
         self.time_left = self.deadline.get_or_insert(now + self.time_left).since(now);
         // Another attempt could only time out, which would leave it unknown whether it has run.
         if self.time_left.is_zero() && self.last_error.is_some() {
@@ -70,9 +83,9 @@ impl AnyCall {
     /// saves the call to that server.
     pub fn choose_in(&mut self, server: &mut GroupServer) {
         if self.step == Step::Choose
-            && let Some(member) = server.choose(&self.choice)
+            && let Some(reply) = server.choose(&self.choice)
         {
-            self.step = member.map_or(Step::Fail, Step::Call);
+            self.step = self.on_chosen(&reply);
         }
     }
 
@@ -109,20 +122,18 @@ impl AnyCall {
         &mut self,
         answer: Result<Bytes, CallError>,
     ) -> Option<Result<Bytes, CallError>> {
+        if let (Some(open), Err(CallError::Timeout)) = (self.open.take(), &answer) {
+            open.on_timeout(self.deadline.unwrap_or(Instant::ZERO));
+        }
+
         self.step = match (self.step, answer) {
             (Step::Call(member), Err(error)) if can_try_another(&error) => {
-                let tried = &mut self.choice.tried;
-                tried.insert(tried.partition_point(|other| *other < member), member);
-                self.last_error = Some(error);
-                Step::Choose
+                self.on_refusal(member, error)
             }
             // An attempt that may have run is the last one, so no later error can hide it.
             (Step::Call(_), answer) => return Some(answer),
 
-            (_, Ok(reply)) => match read_whole(&reply) {
-                Ok(MemberReply::Picked(Some(member))) => Step::Call(member),
-                _ => Step::Fail,
-            },
+            (_, Ok(reply)) => read_whole(&reply).map_or(Step::Fail, |reply| self.on_chosen(&reply)),
             (_, Err(CallError::Timeout)) => Step::Fail,
             (_, Err(CallError::Failed(Failure::Exited(ExitReason::Shutdown)))) => {
                 return Some(Err(CallError::NotSent(CommandError::Stopping)));
@@ -130,6 +141,27 @@ impl AnyCall {
             (_, Err(error)) => return Some(Err(error)),
         };
         None
+    }
+
+    fn on_chosen(&mut self, reply: &MemberReply) -> Step {
+        match (reply, &self.open_calls) {
+            (MemberReply::Drawn(members), Some(open_calls)) => {
+                Step::Call(self.open.insert(open_calls.open(self.now, *members)).member)
+            }
+            (MemberReply::Drawn([member, _]) | MemberReply::Picked(Some(member)), _) => {
+                Step::Call(*member)
+            }
+            _ => Step::Fail,
+        }
+    }
+
+    fn on_refusal(&mut self, member: ProcessId, error: CallError) -> Step {
+        let Choice { tried, overloads, .. } = &mut self.choice;
+        tried.insert(tried.partition_point(|other| *other < member), member);
+        *overloads =
+            overloads.saturating_add((error == CallError::Failed(Failure::Overloaded)).into());
+        self.last_error = Some(error);
+        if self.choice.gives_up() { Step::Fail } else { Step::Choose }
     }
 }
 
@@ -165,7 +197,11 @@ mod tests {
 
     /// A call with a timeout of three seconds, which began at time zero.
     fn begin() -> AnyCall {
-        let mut call = AnyCall::new(&Group::new("a").unwrap(), true, Bytes::new(), 3 * SECOND);
+        begin_with(Policy::LocalFirst)
+    }
+
+    fn begin_with(policy: Policy) -> AnyCall {
+        let mut call = AnyCall::new(&Group::new("a").unwrap(), policy, Bytes::new(), 3 * SECOND);
         call.set_time(Instant::ZERO);
         call
     }
@@ -217,6 +253,39 @@ mod tests {
         assert_eq!(call.choice.tried, [process(2, 1), process(3, 1)]);
         choose(&mut call, None);
         assert_eq!(call.write(ME), Err(CallError::Failed(Failure::NoProcess)));
+    }
+
+    #[test]
+    fn only_a_balanced_call_gives_up_and_only_after_three_overloads() {
+        let no_process = CallError::Failed(Failure::NoProcess);
+        for policy in [Policy::LocalFirst, Policy::Spread, Policy::Balanced] {
+            let mut call = begin_with(policy);
+            let errors =
+                [OVERLOADED, no_process.clone(), no_process.clone(), OVERLOADED, OVERLOADED];
+            for (serial, error) in (1..).zip(errors) {
+                choose(&mut call, Some(process(2, serial)));
+                assert_eq!(call.on_answer(Err(error)), None);
+            }
+            assert_eq!(call.write(ME).err(), (policy == Policy::Balanced).then_some(OVERLOADED));
+        }
+    }
+
+    #[test]
+    fn a_balanced_attempt_counts_until_it_ends_or_for_longer_if_it_times_out() {
+        let members = [process(2, 1), process(3, 1)];
+        let endings = [Ok(Bytes::new()), Err(OVERLOADED), Err(CallError::NoConnection)];
+        for answer in endings.into_iter().chain([Err(CallError::Timeout)]) {
+            let open_calls = OpenCalls::default();
+            let is_counted =
+                || open_calls.open(Instant::from_secs(4), members).member != members[0];
+            let mut call = begin_with(Policy::Balanced);
+            call.count_in(&open_calls);
+            call.on_answer(Ok(write_whole(&MemberReply::Drawn(members)).unwrap()));
+            assert!(is_counted());
+
+            call.on_answer(answer.clone());
+            assert_eq!(is_counted(), answer == Err(CallError::Timeout));
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use core::marker::PhantomData;
 use super::request::{Call, Read, Reply, TIMEOUT};
 use super::{AnyCall, Group, Request, ServiceError};
 use crate::processes::behaviour::{Protocol, ServerRef};
+use crate::services::groups::Policy;
 use crate::types::{ChannelId, Duration};
 
 /// Calls any one member of a group of servers with the protocol `P`, and fails over to another
@@ -56,9 +57,14 @@ use crate::types::{ChannelId, Duration};
 ///
 /// # Which member
 ///
-/// The members take turns among all calls of a node. Local members come first, unless the handle
-/// [spreads](AnyMember::spread) its calls. Members on a node whose session has ended come last, until
-/// that node proves alive. After a refusal, nodes that the call has not tried come before those that it has.
+/// The members take turns among all calls of a node, and each node begins at another member. Local
+/// members come first, unless the handle [spreads](AnyMember::spread) its calls. After three of them
+/// have answered `Overloaded`, the call tries the other nodes before the remaining local members. A
+/// [balanced](AnyMember::balanced) handle does not take turns, but chooses by load.
+///
+/// Members on a node whose session has ended, or could not be opened, come last until that node proves
+/// alive. Outside a full mesh, that can take about five seconds. After a refusal, nodes that the call
+/// has not tried come before those that it has.
 ///
 /// # Failover
 ///
@@ -66,7 +72,7 @@ use crate::types::{ChannelId, Duration};
 ///
 /// | What happens | What the call does |
 /// |---|---|
-/// | The member has exited, is overloaded, cannot be reached, or refuses this version of an interface. | It tries a member that it has not tried, which may have joined meanwhile. If there is none, it returns the last error. |
+/// | The member has exited, is overloaded, cannot be reached, or refuses this version of an interface. | It tries a member that it has not tried, which may have joined meanwhile. If there is none, or if a balanced call has had its third `Overloaded`, it returns the last error. |
 /// | The attempt may have run, as after a timeout, a crash or a lost connection. | It returns that error. |
 /// | The fault is the request's or the caller's: the request is too large, the channel is unknown, or the node has too many calls or is stopping. | It returns that error. |
 /// | The group is empty. | It waits for a member. At the timeout it returns the last error, or [`NoMember`](crate::CommandError::NoMember) if it has tried nobody. |
@@ -79,7 +85,7 @@ use crate::types::{ChannelId, Duration};
 #[doc(alias("load balancing", "worker pool", "queue group", "anycast", "failover"))]
 pub struct AnyMember<P> {
     group: Group,
-    prefers_local: bool,
+    policy: Policy,
     timeout: Duration,
     protocol: PhantomData<fn() -> P>,
 }
@@ -89,7 +95,7 @@ impl Group {
     #[must_use]
     pub fn any<P: Protocol>(&self) -> AnyMember<P> {
         let group = self.clone();
-        AnyMember { group, prefers_local: true, timeout: TIMEOUT, protocol: PhantomData }
+        AnyMember { group, policy: Policy::LocalFirst, timeout: TIMEOUT, protocol: PhantomData }
     }
 }
 
@@ -98,7 +104,21 @@ impl<P: Protocol> AnyMember<P> {
     /// local ones.
     #[must_use]
     pub fn spread(&self) -> Self {
-        Self { prefers_local: false, ..self.clone() }
+        Self { policy: Policy::Spread, ..self.clone() }
+    }
+
+    /// Returns a handle whose calls avoid the members that are slow or hang.
+    ///
+    /// Each attempt draws two different members from all nodes, and takes the one to which this node
+    /// has fewer balanced calls open. All handles of a node share those counts. A call counts until it
+    /// ends, and for 30 s more if it has timed out. It gives up after three members have answered
+    /// `Overloaded`.
+    ///
+    /// This replaces an earlier [`spread`](Self::spread), and a later one replaces this.
+    #[must_use]
+    #[doc(alias("power of two choices", "least requests", "least connections"))]
+    pub fn balanced(&self) -> Self {
+        Self { policy: Policy::Balanced, ..self.clone() }
     }
 
     /// Returns a handle whose calls have this timeout, instead of five seconds.
@@ -131,7 +151,7 @@ impl<P: Protocol> AnyMember<P> {
         timeout: Option<Duration>,
     ) -> Result<AnyCall, postcard::Error> {
         let payload = ServerRef::<P>::write_call(call)?;
-        Ok(AnyCall::new(&self.group, self.prefers_local, payload, timeout.unwrap_or(self.timeout)))
+        Ok(AnyCall::new(&self.group, self.policy, payload, timeout.unwrap_or(self.timeout)))
     }
 
     /// Builds the request for a call, whose reply `read` turns into the outcome.

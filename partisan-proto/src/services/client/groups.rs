@@ -117,11 +117,16 @@ impl Group {
 
     /// Picks the member after `last`, round-robin, and prefers local members. Skips members that
     /// are known to be down. Picks one on a node whose session has ended only if there is no other.
+    /// The picks of a node whose `last` is `None` take turns among themselves.
     ///
     /// To call a member, prefer [`Group::any`], which also fails over.
     #[doc(alias("round robin", "load balancing"))]
     pub fn pick(&self, last: Option<ProcessId>) -> Request<Option<ProcessId>> {
-        of_members(MemberRequest::Pick(self.name.clone(), last), |_, reply| match reply {
+        let request = match last {
+            Some(_) => MemberRequest::Pick(self.name.clone(), last),
+            None => MemberRequest::FirstPick(self.name.clone()),
+        };
+        of_members(request, |_, reply| match reply {
             Reply::Member(MemberReply::Picked(next)) => Some(Ok(next)),
             _ => None,
         })

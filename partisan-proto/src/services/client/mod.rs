@@ -16,7 +16,8 @@
 //!
 //! # Protocol
 //!
-//! A request has at most one call in flight. Only that of an [`AnyMember`] calls other nodes.
+//! A request has at most one call in flight. Only that of an [`AnyMember`] calls other nodes. Before
+//! the first step, the driver gives the request its node's [counts of open calls](Request::count_in).
 //!
 //! 1. The driver tells the request [the time](Request::set_time), and makes the call that
 //!    [`Request::write`] returns, on [its lane](Request::lane).
@@ -32,6 +33,7 @@ mod error;
 mod groups;
 mod keyed;
 mod leases;
+pub(crate) mod open_calls;
 mod request;
 mod roster;
 mod source;
@@ -53,6 +55,7 @@ pub use topics::Topic;
 pub use downs::Downs;
 
 use self::any_call::AnyCall;
+use self::open_calls::OpenCalls;
 use crate::types::{ChannelId, Channels, CommandError};
 
 /// Checks that a channel can carry the messages of groups and topics; for drivers.

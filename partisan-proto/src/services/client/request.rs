@@ -7,7 +7,7 @@ use core::fmt;
 use bytes::Bytes;
 
 use super::groups::pick_among;
-use super::{AnyCall, Lease, ServiceError};
+use super::{AnyCall, Lease, OpenCalls, ServiceError};
 use crate::interface::Lane;
 use crate::processes::behaviour::{Protocol, ServerRef};
 use crate::services::groups::{
@@ -97,6 +97,14 @@ impl<T> Request<T> {
         self
     }
 
+    /// Gives the request the counts that all requests of its node share. Without them, a
+    /// [balanced](super::AnyMember::balanced) call takes a random member.
+    pub fn count_in(&mut self, open_calls: &OpenCalls) {
+        if let Ok(Call::Any(call)) = &mut self.call {
+            call.count_in(open_calls);
+        }
+    }
+
     /// Tells the request the current time, so that the calls to several members of a group share one
     /// timeout. Call this before each [`Request::write`].
     pub fn set_time(&mut self, now: Instant) {
@@ -139,6 +147,25 @@ impl<T> Request<T> {
     #[must_use]
     pub const fn is_about_groups(&self) -> bool {
         matches!(self.call, Ok(Call::Group(_) | Call::Member(_)))
+    }
+
+    /// Whether the request is a first pick, which [`Request::read_from`] can answer only after
+    /// [`Request::take_turn_in`].
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn needs_turn(&self) -> bool {
+        matches!(self.call, Ok(Call::Member(MemberRequest::FirstPick(_))))
+    }
+
+    /// Gives a first pick its turn directly in the group server's state, if that needs no wait.
+    #[doc(hidden)]
+    pub fn take_turn_in(&mut self, server: &mut GroupServer) {
+        if let Ok(Call::Member(request)) = &mut self.call
+            && let MemberRequest::FirstPick(group) = request
+            && !server.is_fetching()
+        {
+            *request = MemberRequest::Pick(group.clone(), server.begin_picks(group));
+        }
     }
 
     /// Answers a read-only request directly from the group server's state. Returns `None` if the request
@@ -216,10 +243,10 @@ impl<T> Request<T> {
             // A monitor has reported the member's exit before the group has. Pick again among the
             // others.
             (
-                Call::Member(MemberRequest::Pick(group, last)),
+                Call::Member(MemberRequest::Pick(group, _) | MemberRequest::FirstPick(group)),
                 Reply::Member(MemberReply::Picked(Some(picked))),
             ) if is_down(picked) => {
-                *call = Call::PickAmong(group.clone(), *last);
+                *call = Call::PickAmong(group.clone(), Some(picked));
                 return None;
             }
             (Call::PickAmong(_, last), Reply::Member(MemberReply::Candidates(mut members))) => {

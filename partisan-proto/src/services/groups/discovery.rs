@@ -55,7 +55,12 @@ impl GroupServer {
             ReachNews::Roster => self.begin_roster(cx),
             ReachNews::StarServer(node) => self.on_star_server(cx, node),
             ReachNews::ClientBackoff(backoff) => self.roll_call.await_clients(cx.now() + backoff),
-            ReachNews::Unreachable(node) => self.detect(cx, Input::Unreachable(node)),
+            ReachNews::Unreachable(node) => {
+                if !self.topology.is_connected(node) {
+                    self.unreachable.on_failure(&self.records, node);
+                }
+                self.detect(cx, Input::Unreachable(node));
+            }
             ReachNews::Silent(node) => self.detect(cx, Input::Silent(node)),
             _ => {}
         }
@@ -78,6 +83,7 @@ impl GroupServer {
         self.refresh_heartbeats(cx);
         self.topology.peers.insert(node, cx.now() + cx.rtt().scale(SETTLE_TIME));
         self.probes.on_heard(node);
+        self.unreachable.on_heard(node);
         self.roll_call.on_node_up(cx.now(), node);
         self.on_peer_for_roster();
 

@@ -620,6 +620,7 @@ impl GroupServer {
         more: bool,
     ) {
         self.probes.on_heard(from);
+        self.unreachable.on_heard(from);
         // Unless the sender learns of these deaths, each of its answers would include the dead
         // nodes again.
         let known: Vec<_> = parts.iter().map(|part| part.state).collect();

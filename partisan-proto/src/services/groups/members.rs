@@ -89,10 +89,13 @@ pub enum MemberRequest {
     /// Get all members, to pick one of those that are not known to be down.
     #[doc(hidden)]
     Candidates(ProcessName),
-    /// Get the member that a call to any member tries next. The reply is `Picked`, and waits while
-    /// the group is empty.
+    /// Get the member that a call to any member tries next. The reply is `Picked` or `Drawn`,
+    /// and waits while the group is empty.
     #[doc(hidden)]
     Choose(Choice),
+    /// Like `Pick` after no member, but the first picks of this node take turns.
+    #[doc(hidden)]
+    FirstPick(ProcessName),
 }
 
 impl MemberRequest {
@@ -112,8 +115,8 @@ impl MemberRequest {
             | Self::IsMember(group, _)
             | Self::Candidates(group)
             | Self::OfferRecipients(group) => *group = GROUP_NAMES.to_wire(group),
-            // A choice is escaped where it is made, because it may bypass the server's mailbox.
-            Self::Counts | Self::Choose(_) => {}
+            // A turn is escaped where it is taken, because it may bypass the server's mailbox.
+            Self::Counts | Self::Choose(_) | Self::FirstPick(_) => {}
         }
         self
     }
@@ -150,9 +153,12 @@ pub enum MemberReply {
         /// The nodes that have members and were skipped because they may be dead.
         silent: Vec<NodeId>,
     },
-    /// The members, each with whether its node is suspected.
+    /// The members, each with whether its node may be down.
     #[doc(hidden)]
     Candidates(Vec<(ProcessId, bool)>),
+    /// Two members, of which a balanced call takes one. They are equal if there is no second one.
+    #[doc(hidden)]
+    Drawn([ProcessId; 2]),
 }
 
 /// The value of a member: at most [`MAX_VALUE`] bytes in the postcard format.

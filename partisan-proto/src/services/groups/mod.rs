@@ -179,6 +179,7 @@ mod detector;
 mod digests;
 pub(super) mod directory;
 mod discovery;
+mod draws;
 mod exchange;
 mod fanout;
 mod fetches;
@@ -201,11 +202,12 @@ mod server;
 mod tests;
 mod topology;
 mod transfers;
+mod unreachable;
 mod values;
 mod watchers;
 
 pub use catch_up::{MAX_WAITING, NAME_PATIENCE};
-pub(super) use choosing::Choice;
+pub(super) use choosing::{Choice, Policy};
 pub use members::{
     MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
     MemberRequest, Value, ValueError,

@@ -7,7 +7,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::choosing::Cursors;
+use super::choosing::Turns;
 use super::messages::{GroupDigest, offers_name};
 use super::probes::Probe;
 use super::{
@@ -34,18 +34,18 @@ struct GroupEntry {
     digest: GroupDigest,
     /// The number of members on each node.
     nodes: OrderedMap<NodeId, usize>,
-    /// `None` until a call chooses a member. It is boxed because most groups are never called.
-    cursors: Option<Box<Cursors>>,
+    /// `None` until a member is chosen. It is boxed because most groups are never called.
+    turns: Option<Box<Turns>>,
 }
 
 impl Sizes {
-    /// Counts a join or leave on `node`. The internal group of topic servers is left out, to hide
+    /// Counts a join or leave. The internal group of topic servers is left out, to hide
     /// it from the application.
     pub(super) fn on_change(
         &mut self,
         me: NodeId,
         group: &ProcessName,
-        node: NodeId,
+        member: ProcessId,
         joined: bool,
     ) {
         if group.as_str() == TOPIC_GROUP {
@@ -54,12 +54,13 @@ impl Sizes {
 
         let adjust =
             |size: &mut usize| *size = size.saturating_add_signed(if joined { 1 } else { -1 });
-        let new = || GroupEntry {
-            digest: GroupDigest::of(group),
-            nodes: OrderedMap::new(),
-            cursors: None,
-        };
-        let GroupEntry { nodes, .. } = self.by_group.entry(group.clone()).or_insert_with(new);
+        let new =
+            || GroupEntry { digest: GroupDigest::of(group), nodes: OrderedMap::new(), turns: None };
+        let GroupEntry { nodes, turns, .. } =
+            self.by_group.entry(group.clone()).or_insert_with(new);
+        turns.iter_mut().for_each(|turns| turns.on_change(member, joined));
+
+        let node = member.node;
         let size = nodes.entry(node).or_default();
         adjust(size);
         if *size == 0 {
@@ -98,11 +99,11 @@ impl Sizes {
     }
 
     /// Whose turn it is in a group. `None` if the group is empty.
-    pub(super) fn cursors(&mut self, group: &ProcessName) -> Option<&mut Cursors> {
-        Some(self.by_group.get_mut(group)?.cursors.get_or_insert_default())
+    pub(super) fn turns(&mut self, group: &ProcessName) -> Option<&mut Turns> {
+        Some(self.by_group.get_mut(group)?.turns.get_or_insert_default())
     }
 
-    fn count(&self, group: &ProcessName) -> usize {
+    pub(super) fn count(&self, group: &ProcessName) -> usize {
         self.by_group.get(group).map_or(0, |entry| entry.nodes.values().sum())
     }
 }
@@ -151,6 +152,7 @@ impl GroupServer {
             MemberRequest::Join(..)
             | MemberRequest::Follow(..)
             | MemberRequest::Unfollow(..)
+            | MemberRequest::FirstPick(_)
             | MemberRequest::Choose(_) => {
                 return None;
             }

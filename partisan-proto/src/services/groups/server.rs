@@ -35,6 +35,7 @@ use super::sending::{Forwarders, offer_to_all};
 use super::sent_pages::SentPages;
 use super::topology::Topology;
 use super::transfers::Transfers;
+use super::unreachable::Unreachable;
 use super::values::{Member, Values};
 use super::watchers::Watchers;
 use super::{
@@ -86,6 +87,7 @@ pub struct GroupServer {
     /// `Some` during the initial synchronization with the peers.
     pub(super) catch_up: Option<CatchUp>,
     pub(super) probes: Probes,
+    pub(super) unreachable: Unreachable,
     pub(super) discovery: Discovery,
     pub(super) digests: Digests,
     pub(super) detector: Detector,
@@ -186,7 +188,9 @@ impl GroupServer {
         caller: Caller<MemberReply>,
     ) {
         match (self.answer(&request), request) {
-            (Some(_), request) if self.is_fetching() => {
+            (Some(_), request) | (None, request @ MemberRequest::FirstPick(_))
+                if self.is_fetching() =>
+            {
                 self.defer_read(cx, Read::Member(request, caller));
             }
             (Some(reply), _) => caller.reply(cx, &reply),
@@ -194,6 +198,10 @@ impl GroupServer {
                 self.await_probes(cx, group, is_offer, caller);
             }
             (None, MemberRequest::Choose(choice)) => self.on_choice(cx, choice, caller),
+            (None, MemberRequest::FirstPick(group)) => {
+                let last = self.begin_picks(&group);
+                self.on_member_request(cx, MemberRequest::Pick(group, last).into_wire(), caller);
+            }
             (None, request) => {
                 let reply = self.serve_members(cx, request);
                 self.flush_changes(cx);
@@ -362,7 +370,7 @@ impl GroupServer {
     ) {
         let me = cx.me().node;
         let place = Place::Group(group.clone());
-        self.sizes.on_change(me, group, process.node, joined);
+        self.sizes.on_change(me, group, process, joined);
         self.followers.on_membership(&(group.clone(), process), joined);
         self.watchers.on_change(cx, group, process, joined);
         if joined {

@@ -81,6 +81,21 @@ impl<P: Protocol> AnyMember<P> {
         Self { pubsub: self.pubsub.clone(), members: self.members.spread() }
     }
 
+    /// Returns a handle whose calls avoid the members that are slow or hang.
+    ///
+    /// Each attempt draws two different members from all nodes, and takes the one to which this node
+    /// has fewer balanced calls open. All handles of a node share those counts. A call counts until it
+    /// ends or is dropped, and for 30 s more if it has timed out. So set the timeout with
+    /// [`with_timeout`](Self::with_timeout), and not only with `tokio::time::timeout`, which drops the
+    /// call. A call gives up after three members have answered `Overloaded`.
+    ///
+    /// This replaces an earlier [`spread`](Self::spread), and a later one replaces this.
+    #[must_use]
+    #[doc(alias("power of two choices", "least requests", "least connections"))]
+    pub fn balanced(&self) -> Self {
+        Self { pubsub: self.pubsub.clone(), members: self.members.balanced() }
+    }
+
     /// Returns a handle with this timeout for its calls and clients, instead of five seconds.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
@@ -138,6 +153,7 @@ impl Node {
     /// Makes the calls that `call` asks for, until it has an outcome.
     async fn call_any(&self, mut call: AnyCall) -> Result<Bytes, RequestError> {
         let has_peer = || self.driver.published.load().routes.peers().next().is_some();
+        call.count_in(&self.driver.services.open_calls);
         loop {
             // Spend coop budget, so that a caller's retry loop yields even if no call is made.
             self.budget.spend().await;

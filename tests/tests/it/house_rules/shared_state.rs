@@ -4,10 +4,11 @@ use super::source::Source;
 use super::{Complaints, ban, check};
 
 /// The files and folders that may use a lock or an atomic. ARCHITECTURE.md lists their types.
-const WITH_SHARED_STATE: [&str; 16] = [
+const WITH_SHARED_STATE: [&str; 17] = [
     "endpoint/handles.rs",
     "endpoint/turn.rs",
     "services/client/leases.rs",
+    "services/client/open_calls.rs",
     "services/keyed/activity.rs",
     "services/keyed/admission/",
     "services/keyed/direct.rs",

@@ -106,12 +106,13 @@ async fn start(simulation: &Simulation, manager: Manager, runs: &Runs) -> Outcom
 }
 
 /// Calls from the first moment on, while a worker stops, a link is reset and a node is killed.
-async fn calls_under_faults(simulation: Simulation) -> Outcome {
+async fn calls_under_faults(simulation: Simulation, is_balanced: bool) -> Outcome {
     let seed = simulation.seed() as usize;
     let manager = MANAGERS[seed % MANAGERS.len()];
     let runs = Runs::default();
     let nodes = start(&simulation, manager, &runs).await?;
-    let pool = pool(&nodes[4]).await?.spread().with_timeout(20 * SECOND);
+    let pool = pool(&nodes[4]).await?.with_timeout(20 * SECOND);
+    let pool = if is_balanced { pool.balanced() } else { pool.spread() };
 
     let calls = join_all((0..120).map(async |job| {
         pass(ms(job * 50)).await;
@@ -153,14 +154,17 @@ async fn calls_under_faults(simulation: Simulation) -> Outcome {
 
 #[test]
 fn no_call_runs_twice_or_denies_that_it_has_run_under_any_overlay() {
-    Sweep::new(0..tier::pick(2, 60)).once().run(calls_under_faults);
+    for is_balanced in [false, true] {
+        let test = async |simulation| calls_under_faults(simulation, is_balanced).await;
+        Sweep::new(0..tier::pick(2, 60)).once().run(test);
+    }
 }
 
 #[test]
 fn the_sweep_finds_a_planted_bug_where_a_call_moves_on_after_a_lost_connection() {
     let with_bug = async |simulation| {
         let _planted = ExtraBug::RetriesAfterLostConnection.plant_until_dropped();
-        calls_under_faults(simulation).await
+        calls_under_faults(simulation, false).await
     };
     let found = Sweep::new(0..10).once().first_failure(with_bug).expect("a seed shows the bug");
     assert!(found.explanation.contains("ran 2 times"), "{found}");

@@ -5,5 +5,6 @@ mod any_member;
 mod client_server;
 mod endpoints;
 mod followers;
+mod pools;
 mod slow_links;
 mod slow_receivers;

@@ -30,7 +30,7 @@ fn server() -> Server {
     Solo::start(ServerProcess::new(GroupServer::default()))
 }
 
-fn request(server: &mut Server, request: MemberRequest) -> MemberReply {
+pub(super) fn request(server: &mut Server, request: MemberRequest) -> MemberReply {
     let call = server.request(ServerRef::<MemberProtocol>::write_call(&request.into()).unwrap());
     server.run();
     ServerRef::<MemberProtocol>::read_reply(&server.take_reply(call).unwrap().unwrap()).unwrap()
