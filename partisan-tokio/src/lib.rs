@@ -92,9 +92,9 @@
 //! The rest of the crate is the async API, the I/O on sockets and files, the locks and wakers that
 //! let many threads use the core's structs, and tools such as settings files and metrics.
 //!
-//! Plain messages and calls bypass it on a fast path. The sender looks up the lane in a snapshot of
-//! the routes, and encodes its frame into that connection's send queue. The connection's task
-//! writes frames in batches. On the receiving side, the connection's task puts messages and
+//! Plain messages and calls bypass the event loop on a fast path. The sender looks up the lane in a
+//! snapshot of the routes, and encodes its frame into that connection's send queue. The connection's
+//! task writes frames in batches. On the receiving side, the connection's task puts messages and
 //! requests into their mailboxes, and passes replies to their callers. The fast path never
 //! overtakes earlier operations of the same process: see [`process`]. A call goes through the event
 //! loop only if that order requires it, if an actor makes it, or if it is to a built-in function.

@@ -35,7 +35,12 @@ const TTL_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// For SRV records and TTLs, all of the system's name servers are asked at once, and the first
 /// answer wins. A denial counts only if no other server answers within the resolver's timeout. But
 /// if the server that returned an SRV record does not know its target, the others get only 100 ms.
-/// An SRV answer waits up to 1 s for the earlier names of the search list; a trailing dot avoids that.
+///
+/// End an SRV name with a dot if it exists in several search domains. Without the dot, the node tries
+/// the domains in order on each server. It also asks a server for the next domain if that server is
+/// still silent 100 ms after another one's denial. Another server's failure, such as SERVFAIL, does
+/// not have that effect. An answer for a later domain waits only 1 s for the earlier domains, so it
+/// can win over a slow answer for an earlier one.
 #[derive(Clone, Debug)]
 pub struct Dns {
     records: Records,
