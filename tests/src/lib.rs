@@ -483,6 +483,10 @@ pub struct Messaging;
 pub struct Processes;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../docs/shutdown.md")]
+pub struct Shutdown;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../docs/leases.md")]
 pub struct Leases;
 

@@ -68,7 +68,7 @@
 //!
 //! # Graceful shutdown
 //!
-//! The manual has [a timeline](crate::manual::processes#when-a-node-stops) of these phases.
+//! The manual has [a timeline](crate::manual::shutdown#when-a-node-stops) of these phases.
 //!
 //! `Node::shutdown` and `Node::retire` first hand over the node's shards. Running functions and
 //! `AsyncServer` handlers then finish, within 5 s (`driver.process_grace`). In that time, queued
