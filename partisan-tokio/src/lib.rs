@@ -116,18 +116,8 @@
 //! - While the runtime lags, a helper thread keeps renewing [leases](Node::leases). It stops once the
 //!   runtime has made no progress for one lease length, so that a blocked node fails over.
 //!
-//! Its other decisions concern its own machine:
-//!
-//! - It chooses the addresses to advertise, the order and timeouts of dials, the name server whose
-//!   response counts, and the protocol of a connection on a port that it shares with an Erlang node.
-//! - It refuses a state file that another node has locked, and sets aside one that it cannot use.
-//!   It retries failed writes with a backoff.
-//! - It limits accepted connections, running functions, and the duration of queries to a store.
-//! - It lets a local call with a timeout of a second or more time out up to 100 ms late.
-//! - It orders and batches ready work, and paces the updates for followers of a large group.
-//! - It stops a node whose last handle is dropped. A `Service` also stops or reloads on a signal,
-//!   and ends a shutdown that hangs.
-//! - It validates its settings, and chooses what to log and measure.
+//! Its other decisions concern only its own machine, such as which addresses to advertise and when
+//! to retry a failed write. `ARCHITECTURE.md` in the repository lists them.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
