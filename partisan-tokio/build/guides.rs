@@ -7,6 +7,8 @@
 use std::path::Path;
 use std::{env, fs};
 
+use crate::manual::{Link, Target, module_of, redirect_links};
+
 const GUIDES: [&str; 2] = ["erlang.md", "newcomers.md"];
 
 /// Writes a copy of each guide, with rustdoc's links.
@@ -16,7 +18,7 @@ pub(crate) fn generate() {
         let source = Path::new("src/guide").join(guide);
         println!("cargo::rerun-if-changed={}", source.display());
         let page = fs::read_to_string(source).expect("the guides are part of the package");
-        let page = link_items(&crate::manual::redirect_links(&page, target));
+        let page = link_items(&redirect_links(&page, target));
         fs::write(Path::new(&folder).join(guide), page).expect("OUT_DIR is writable");
     }
 }
@@ -36,11 +38,11 @@ fn link_items(page: &str) -> String {
     text
 }
 
-fn target(file: &str) -> String {
+fn target(&Link { file, anchor, .. }: &Link<'_>) -> Target {
     let (parent, page) = match file.strip_prefix("../../../docs/") {
         Some(page) => ("../../manual", page),
         None => ("..", file),
     };
-    crate::manual::module_of(page)
-        .map_or_else(|| file.into(), |it| format!("{parent}/{it}/index.html"))
+    let url = module_of(page).map_or_else(|| file.into(), |it| format!("{parent}/{it}/index.html"));
+    Target::Link(url + anchor)
 }

@@ -141,6 +141,8 @@ mod types;
 /// The examples and the deployment files that its pages name are in the repository.
 #[cfg(all(doc, not(doctest)))]
 #[allow(rustdoc::all)]
+// Some pages link to items that need this feature.
+#[cfg_attr(feature = "service", warn(rustdoc::broken_intra_doc_links))]
 pub mod manual {
     include!(concat!(env!("OUT_DIR"), "/manual.rs"));
 }

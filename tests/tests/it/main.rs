@@ -13,6 +13,7 @@ mod examples;
 mod guide;
 mod house_rules;
 mod interfaces;
+mod manual;
 mod membership;
 mod messaging;
 mod monitors;

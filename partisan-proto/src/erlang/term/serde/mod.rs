@@ -1,24 +1,4 @@
-//! Conversion between terms and types with serde.
-//!
-//! | Rust | Erlang |
-//! |---|---|
-//! | integers of up to 128 bits, floats | the same |
-//! | `bool` | `true`, `false` |
-//! | `String`, `char` | a binary in UTF-8; lists of character codes are read, too, and so are all atoms but `undefined` and `nil` |
-//! | `Option` | `undefined`, or the value; `nil` is read, too, and written by [`Dialect::Elixir`] |
-//! | `()` | `ok` |
-//! | tuples, tuple structs | a tuple |
-//! | `Vec` | a list; `serde_bytes` makes it a binary, and a `Vec<u8>` reads one, too |
-//! | maps | a map |
-//! | structs | a map whose keys are atoms; further keys are ignored |
-//! | unit variants, unit structs | an atom |
-//! | other variants | a tuple that begins with the atom: `{add, 2, 3}` |
-//! | [`Term`], [`Atom`] | what they are |
-//!
-//! Erlang's atoms are in lower case, so most enums need `#[serde(rename_all = "snake_case")]`.
-//!
-//! Under `tag`, `untagged` and `flatten`, serde buffers a field before it knows its type. There
-//! `undefined` and `nil` always mean `None`, so read an enum with such a variant as an `Option`.
+//! Conversion between terms and types with serde. [`to_term`] documents the mapping.
 
 mod read;
 mod write;
@@ -37,7 +17,27 @@ use crate::types::limited::Limited;
 /// The newtype name by which this module's serializer and deserializer recognize a raw [`Term`].
 const TERM: &str = "$partisan::Term";
 
-/// Converts a value to a term.
+/// Converts a value to a term. [`from_term`] uses the same mapping.
+///
+/// | Rust | Erlang |
+/// |---|---|
+/// | integers of up to 128 bits, floats | the same |
+/// | `bool` | `true`, `false` |
+/// | `String`, `char` | a binary in UTF-8; lists of character codes are read, too, and so are all atoms but `undefined` and `nil` |
+/// | `Option` | `undefined`, or the value; `nil` is read, too, and written by [`Dialect::Elixir`] |
+/// | `()` | `ok` |
+/// | tuples, tuple structs | a tuple |
+/// | `Vec` | a list; `serde_bytes` makes it a binary, and a `Vec<u8>` reads one, too |
+/// | maps | a map |
+/// | structs | a map whose keys are atoms; further keys are ignored |
+/// | unit variants, unit structs | an atom |
+/// | other variants | a tuple that begins with the atom: `{add, 2, 3}` |
+/// | [`Term`], [`Atom`] | what they are |
+///
+/// Erlang's atoms are in lower case, so most enums need `#[serde(rename_all = "snake_case")]`.
+///
+/// Under `tag`, `untagged` and `flatten`, serde buffers a field before it knows its type. There
+/// `undefined` and `nil` always mean `None`, so read an enum with such a variant as an `Option`.
 ///
 /// # Errors
 /// [`ConvertError`] if `Serialize` fails, or the value has no Erlang representation.
