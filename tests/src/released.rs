@@ -17,44 +17,44 @@ pub struct Reference;
 
 /// The examples in all documentation of 0.1.1, if they differ from those above.
 #[doc = include_str!("../released/6578cbd/snippets.md")]
-pub struct Second;
+pub struct V0_1_1;
 
 /// The examples in all documentation of 0.1.2, if they differ from those above.
 #[doc = include_str!("../released/3029a68/snippets.md")]
-pub struct Third;
+pub struct V0_1_2;
 
 /// The examples in all documentation of 0.1.3, if they differ from those above.
 #[doc = include_str!("../released/c93ad33/snippets.md")]
-pub struct Fourth;
+pub struct V0_1_3;
 
 /// The examples in all documentation of 0.1.4, if they differ from those above.
 #[doc = include_str!("../released/178ec70/snippets.md")]
-pub struct Fifth;
+pub struct V0_1_4;
 
 /// The examples in all documentation of 0.1.5, if they differ from those above.
 #[doc = include_str!("../released/programs/0.1.5/snippets.md")]
-pub struct Sixth;
+pub struct V0_1_5;
 
 /// The examples in all documentation of 0.1.6, if they differ from those above.
 #[doc = include_str!("../released/programs/0.1.6/snippets.md")]
-pub struct Seventh;
+pub struct V0_1_6;
 
 /// The examples in all documentation of 0.1.7, if they differ from those above.
 #[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.7/snippets.md")]
-pub struct Eighth;
+pub struct V0_1_7;
 
 /// The examples in all documentation of 0.1.8, if they differ from those above.
 #[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.8/snippets.md")]
-pub struct Ninth;
+pub struct V0_1_8;
 
 /// The examples in all documentation of 0.1.9, if they differ from those above.
 #[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.9/snippets.md")]
-pub struct Tenth;
+pub struct V0_1_9;
 
 /// The examples in all documentation of 0.1.10, if they differ from those above.
 #[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.10/snippets.md")]
-pub struct Eleventh;
+pub struct V0_1_10;

@@ -53,6 +53,14 @@ fn the_table_of_releases_has_every_folder_and_the_present_version() {
     }
 }
 
+#[test]
+fn the_readme_of_the_tests_names_the_commit_of_every_release() {
+    let readme = include_str!("../../../README.md");
+    for (version, folder) in RELEASES {
+        assert!(readme.contains(&format!("| {version} | `{folder}")), "{version}");
+    }
+}
+
 /// The crates use each other's hidden items, so an update of only one could break a user's build.
 #[test]
 fn our_crates_require_exactly_the_present_version_of_each_other() {
