@@ -12,14 +12,14 @@ use crate::types::{Incarnation, NodeId, ProcessId, Serial};
 /// after a node has sent an `Unlink` for a pair, it ignores the peer's signals about that pair
 /// until the peer has acknowledged the `Unlink`.
 #[derive(Debug, Default, Hash)]
-pub(crate) struct Links {
+pub(super) struct Links {
     /// One entry for each end on this node, so two for a link between local processes.
     pairs: OrderedSet<(Serial, ProcessId)>,
     by_other: OrderedSet<(ProcessId, Serial)>,
     /// How many `Unlink` messages for each pair the peer has not acknowledged yet.
     unlinking: OrderedMap<(Serial, ProcessId), u32>,
     /// How many links there are to the processes of each node.
-    pub(crate) counts: Counts,
+    pub(super) counts: Counts,
 }
 
 impl Links {
@@ -37,7 +37,7 @@ impl Links {
         true
     }
 
-    pub(crate) fn contains(&self, local: Serial, other: ProcessId) -> bool {
+    pub(super) fn contains(&self, local: Serial, other: ProcessId) -> bool {
         self.pairs.contains(&(local, other))
     }
 
@@ -105,7 +105,7 @@ impl Links {
         self.counts.of(node) > 0 || self.unlinking.keys().any(|(_, other)| other.node == node)
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.pairs.len() + self.unlinking.len()
     }
 }

@@ -19,9 +19,13 @@
 //!     fn is_reachable(&self, _: Serial, _: NodeId) -> bool { true }
 //! }
 //!
-//! let (a, b, birth) = (NodeId::from_u64(1), NodeId::from_u64(2), Incarnation(1));
-//! let (mut on_a, mut on_b) = (Monitors::new(a, birth), Monitors::new(b, birth));
-//! let (host, mut outputs) = (Everything(Config::default()), Vec::new());
+//! let a = NodeId::from_u64(1);
+//! let b = NodeId::from_u64(2);
+//! let birth = Incarnation(1);
+//! let mut on_a = Monitors::new(a, birth);
+//! let mut on_b = Monitors::new(b, birth);
+//! let host = Everything(Config::default());
+//! let mut outputs = Vec::new();
 //!
 //! // Process 1 of `a` monitors process 7 of `b`.
 //! let monitor = MonitorId { owner: Serial(1), number: 0 };
@@ -57,6 +61,7 @@ mod interface;
 mod linking;
 mod links;
 mod monitoring;
+mod queries;
 #[cfg(test)]
 mod tests;
 mod turn;
@@ -94,9 +99,9 @@ use crate::types::{Incarnation, NodeId, ProcessId, Serial};
 pub struct Monitors {
     node: NodeId,
     birth: Incarnation,
-    pub(crate) watches: Watches,
-    pub(crate) watchers: Watchers,
-    pub(crate) links: Links,
+    watches: Watches,
+    watchers: Watchers,
+    links: Links,
 }
 
 impl Monitors {

@@ -13,12 +13,12 @@ pub(crate) type Watcher = (NodeId, MonitorId);
 
 /// The monitors on this node's processes, set by local processes and by those of peers.
 #[derive(Debug, Default, Hash)]
-pub(crate) struct Watchers {
+pub(super) struct Watchers {
     /// The target, the lane of the notice, and whether the monitor counts toward the limit.
     monitors: OrderedMap<Watcher, (Serial, Lane, bool)>,
     by_target: OrderedSet<(Serial, Watcher)>,
     /// The number of each node's monitors that count toward the limit.
-    pub(crate) counts: Counts,
+    pub(super) counts: Counts,
 }
 
 impl Watchers {
@@ -74,13 +74,13 @@ impl Watchers {
     }
 
     /// The monitors on a process.
-    pub(crate) fn on(&self, target: Serial) -> impl Iterator<Item = Watcher> {
+    pub(super) fn on(&self, target: Serial) -> impl Iterator<Item = Watcher> {
         let first = (NodeId::from_u64(0), MonitorId { owner: Serial(0), number: 0 });
         let from_target = self.by_target.range((target, first)..);
         from_target.map_while(move |(serial, watcher)| (*serial == target).then_some(*watcher))
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.monitors.len()
     }
 }

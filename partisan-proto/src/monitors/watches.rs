@@ -8,7 +8,7 @@ use crate::types::{MonitorId, NodeId, Serial, Target};
 
 /// The target of one monitor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Watched {
+pub(super) enum Watched {
     /// A process.
     Process {
         target: Target,
@@ -22,7 +22,7 @@ pub(crate) enum Watched {
 
 impl Watched {
     /// The watched process, or `None` for a node.
-    pub(crate) const fn target(&self) -> Option<&Target> {
+    pub(super) const fn target(&self) -> Option<&Target> {
         match self {
             Self::Process { target, .. } => Some(target),
             Self::Node(_) => None,
@@ -40,7 +40,7 @@ impl Watched {
 /// The monitors of this node's processes. Each ends exactly once: the code that removes a monitor
 /// also notifies its owner.
 #[derive(Debug, Default, Hash)]
-pub(crate) struct Watches {
+pub(super) struct Watches {
     monitors: OrderedMap<MonitorId, Watched>,
     by_node: OrderedSet<(NodeId, MonitorId)>,
 }
@@ -75,7 +75,7 @@ impl Watches {
         }
     }
 
-    pub(crate) fn contains(&self, monitor: MonitorId) -> bool {
+    pub(super) fn contains(&self, monitor: MonitorId) -> bool {
         self.monitors.contains_key(&monitor)
     }
 
@@ -95,27 +95,27 @@ impl Watches {
     }
 
     /// Like [`Watches::has_node`], for the monitors of one process.
-    pub(crate) fn has_node_of(&self, owner: Serial, node: NodeId) -> bool {
+    pub(super) fn has_node_of(&self, owner: Serial, node: NodeId) -> bool {
         let key = |number| (node, MonitorId { owner, number });
         self.by_node.range(key(0)..=key(u64::MAX)).next().is_some()
     }
 
     /// The monitors of a node and of its processes.
-    pub(crate) fn at(&self, node: NodeId) -> impl Iterator<Item = (MonitorId, &Watched)> {
+    pub(super) fn at(&self, node: NodeId) -> impl Iterator<Item = (MonitorId, &Watched)> {
         let key = |number| (node, MonitorId { owner: Serial(number), number });
         let monitors = self.by_node.range(key(0)..=key(u64::MAX));
         monitors.filter_map(|(_, monitor)| Some((*monitor, self.monitors.get(monitor)?)))
     }
 
     /// The monitors of a process.
-    pub(crate) fn of(&self, owner: Serial) -> impl Iterator<Item = (MonitorId, &Watched)> {
+    pub(super) fn of(&self, owner: Serial) -> impl Iterator<Item = (MonitorId, &Watched)> {
         let first = 0;
         let last = u64::MAX;
         let range = MonitorId { owner, number: first }..=MonitorId { owner, number: last };
         self.monitors.range(range).map(|(monitor, watched)| (*monitor, watched))
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.monitors.len()
     }
 }

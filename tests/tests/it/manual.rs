@@ -31,7 +31,8 @@ fn check_links(complaint: impl Fn(&Link<'_>) -> Option<&'static str>) {
     for page in pages {
         redirect_links(&fs::read_to_string(docs().join(&page)).unwrap(), |link| {
             count += 1;
-            complaints.extend(complaint(link).map(|it| format!("docs/{page}: {}: {it}", link.file)));
+            complaints
+                .extend(complaint(link).map(|it| format!("docs/{page}: {}: {it}", link.file)));
             Target::Link(String::new())
         });
     }
@@ -66,9 +67,13 @@ fn each_link_names_a_file_that_exists() {
 
 #[test]
 fn a_link_to_a_public_item_leads_to_its_page() {
-    let page = r#"[`Topic`](../a.rs "partisan_tokio::Topic"), [wire](../b.rs "partisan_proto::wire")"#;
+    let page =
+        r#"[`Topic`](../a.rs "partisan_tokio::Topic"), [wire](../b.rs "partisan_proto::wire")"#;
     for repository in ["", "https://example.org/partisan"] {
-        assert_eq!(render(page, repository), "[`Topic`](crate::Topic), [wire](partisan_proto::wire)");
+        assert_eq!(
+            render(page, repository),
+            "[`Topic`](crate::Topic), [wire](partisan_proto::wire)"
+        );
     }
 }
 

@@ -36,7 +36,7 @@ impl Processes {
     /// Whether a process has a monitor or a link that can report the loss of its message to a
     /// connecting node. A link waits only for the default channel, so it covers no other.
     pub(crate) fn is_watching(&self, process: Serial, node: NodeId, channel: ChannelId) -> bool {
-        self.monitors.watches.has_node_of(process, node)
+        self.monitors.has_monitor_at(process, node)
             || (channel == ChannelId::DEFAULT
                 && self.monitors.linked_to(process).any(|it| it.node == node))
     }
@@ -69,8 +69,8 @@ impl Processes {
         node: NodeId,
         losses: &Losses,
     ) {
-        let concerned = self.monitors.watches.at(node).filter(|(monitor, watched)| {
-            losses.concern(monitor.owner, watched.target()) && !self.is_of_library(monitor.owner)
+        let concerned = self.monitors.set_at(node).filter(|(monitor, target)| {
+            losses.concern(monitor.owner, *target) && !self.is_of_library(monitor.owner)
         });
         let concerned: Vec<MonitorId> = concerned.map(|(monitor, _)| monitor).collect();
 

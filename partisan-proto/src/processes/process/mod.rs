@@ -144,9 +144,8 @@ impl Processes {
         if let Some(parent) = link.filter(|parent| self.has_failed(*parent)) {
             return Err(CommandError::NoSuchProcess(parent));
         }
-        // A link between two local processes has both its ends here.
         let limit = cx.config.processes.max_links;
-        if link.is_some() && self.monitors.links.counts.of(cx.me.instance.node) + 2 > limit {
+        if link.is_some() && !self.monitors.can_link_locally(limit) {
             self.limits.on_reached(cx, Limit::Links);
             return Err(CommandError::TooManyLinks { limit });
         }
@@ -530,16 +529,16 @@ impl Processes {
     /// Returns a description of a process.
     pub(crate) fn info(&self, node: NodeId, serial: Serial) -> Option<ProcessInfo> {
         let process = self.registry.running.get(&serial)?;
-        let watches = self.monitors.watches.of(serial);
-        let monitors = watches
-            .filter_map(|(monitor, watched)| Some((monitor.number, watched.target()?.clone())));
+        let monitors = self.monitors.set_by(serial);
+        let monitors =
+            monitors.filter_map(|(monitor, target)| Some((monitor.number, target?.clone())));
         Some(ProcessInfo {
             process: ProcessId { node, birth: self.registry.birth, serial },
             names: process.names.iter().filter(|name| !name.is_reserved()).cloned().collect(),
             trap_exit: process.trap_exit,
             links: self.monitors.linked_to(serial).collect(),
             monitors: monitors.collect(),
-            watched_by: self.monitors.watchers.on(serial).count(),
+            watched_by: self.monitors.count_watchers_of(serial),
             timers: self.timers.of(serial).collect(),
         })
     }
@@ -560,9 +559,9 @@ impl Processes {
         ProcessCounts {
             processes: self.registry.running.len(),
             names: self.registry.names.len(),
-            monitors: self.monitors.watches.len(),
-            watchers: self.monitors.watchers.len() + self.notices.len(),
-            links: self.monitors.links.len(),
+            monitors: self.monitors.count_monitors(),
+            watchers: self.monitors.count_watchers() + self.notices.len(),
+            links: self.monitors.count_links(),
             subscriptions: self.subscriptions.len() + self.listeners.len() + self.membership.len(),
             timers: self.timers.len(),
             leases: self.leasing.len(),

@@ -80,7 +80,7 @@ impl Processes {
         monitor: MonitorId,
         node: NodeId,
     ) {
-        let is_new = !self.monitors.watches.contains(monitor);
+        let is_new = !self.monitors.has_monitor(monitor);
         if is_new && node != cx.me.instance.node && cx.routes.awaits_session(node) {
             cx.on_demand(Step::Wanted(node));
         }
@@ -118,7 +118,7 @@ impl Processes {
         // learn where they run, which must not wait for the application's traffic. And a notice on
         // a lane is kept until it is acknowledged, which the limit must bound.
         let is_for_service = matches!(target, TargetAt::Name(name) if is_service(name.as_str()));
-        let kept = self.monitors.watchers.counts.of(from) + self.notices.counts.of(from);
+        let kept = self.monitors.count_watchers_from(from) + self.notices.counts.of(from);
         let skips_lane = is_for_service || kept >= cx.config.processes.max_monitors;
 
         for output in self.outputs_of(cx, Input::Message { from, message }) {

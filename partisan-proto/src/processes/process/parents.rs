@@ -81,7 +81,7 @@ impl Processes {
             && parent_of(parent).is_some_and(traps_exits)
         {
             let other = self.id(cx, parent);
-            if self.monitors.links.contains(process, other) {
+            if self.monitors.is_linked(process, other) {
                 self.feed(cx, transport, Input::Unlink { process, other });
                 if self.parents.spared.insert(parent) {
                     self.parents.new.push(parent);

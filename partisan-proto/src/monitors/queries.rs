@@ -1,0 +1,66 @@
+//! What the process runtime reads from [`Monitors`].
+
+use super::Monitors;
+use crate::types::{MonitorId, NodeId, ProcessId, Serial, Target};
+
+impl Monitors {
+    /// Whether a local process has set this monitor, and it has not ended yet.
+    pub(crate) fn has_monitor(&self, monitor: MonitorId) -> bool {
+        self.watches.contains(monitor)
+    }
+
+    /// Whether a local process monitors a node, or any process on it.
+    pub(crate) fn has_monitor_at(&self, owner: Serial, node: NodeId) -> bool {
+        self.watches.has_node_of(owner, node)
+    }
+
+    /// The monitors that a local process has set, each with its target. A node monitor has none.
+    pub(crate) fn set_by(
+        &self,
+        owner: Serial,
+    ) -> impl Iterator<Item = (MonitorId, Option<&Target>)> {
+        self.watches.of(owner).map(|(monitor, watched)| (monitor, watched.target()))
+    }
+
+    /// Like [`Monitors::set_by`], for all monitors of a node and of its processes.
+    pub(crate) fn set_at(
+        &self,
+        node: NodeId,
+    ) -> impl Iterator<Item = (MonitorId, Option<&Target>)> {
+        self.watches.at(node).map(|(monitor, watched)| (monitor, watched.target()))
+    }
+
+    /// Counts the monitors that local processes have set.
+    pub(crate) fn count_monitors(&self) -> usize {
+        self.watches.len()
+    }
+
+    /// Counts the monitors on all local processes.
+    pub(crate) fn count_watchers(&self) -> usize {
+        self.watchers.len()
+    }
+
+    /// Counts the monitors on one local process.
+    pub(crate) fn count_watchers_of(&self, process: Serial) -> usize {
+        self.watchers.on(process).count()
+    }
+
+    /// Counts the monitors on local processes that use up the `max_monitors` of a node.
+    pub(crate) fn count_watchers_from(&self, node: NodeId) -> usize {
+        self.watchers.counts.of(node)
+    }
+
+    pub(crate) fn is_linked(&self, process: Serial, other: ProcessId) -> bool {
+        self.links.contains(process, other)
+    }
+
+    /// Whether one more link between local processes fits. Both of its ends count toward the limit.
+    pub(crate) fn can_link_locally(&self, max_links: usize) -> bool {
+        self.links.counts.of(self.node) + 2 <= max_links
+    }
+
+    /// Counts the local ends of links, and the unlinks that a peer has not acknowledged yet.
+    pub(crate) fn count_links(&self) -> usize {
+        self.links.len()
+    }
+}
