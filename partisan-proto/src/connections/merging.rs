@@ -143,6 +143,7 @@ mod tests {
     use crate::types::{Incarnation, Serial};
     use crate::wire::{Destination, Frame, encode};
 
+    /// The length of the bytes that [`publication`] puts before the event.
     const HEAD: usize = 39;
 
     /// A frame for the process `serial` that looks like a publication, and ends in `event`.
@@ -192,10 +193,13 @@ mod tests {
     #[test]
     fn the_publications_of_several_reads_are_merged_up_to_the_next_other_frame() {
         let mut merger = PublicationMerger::default();
+        // The frames are for two forwarders, the processes 8 and 9.
         let mut first = read(&[publication(9, b"a"), publication(8, b"b")]);
         let mut second = read(&[publication(9, b"c"), message(9, b"plain"), publication(9, b"d")]);
-        assert_eq!([&mut first, &mut second].map(|it| merger.take_from(it).0), [2, 1]);
-        assert_eq!((first.count(), second.count()), (0, 2));
+        let frames_taken = [&mut first, &mut second].map(|it| merger.take_from(it).0);
+        assert_eq!(frames_taken, [2, 1]);
+        assert_eq!(first.count(), 0);
+        assert_eq!(second.count(), 2, "the plain message stays, and so does what follows it");
 
         let [delivered, refused] = drained(&mut merger, || true);
         let events = |merged: &Bytes| Vec::from_iter(merged.chunks(HEAD + 1).map(|it| it[HEAD]));

@@ -86,6 +86,7 @@ impl Prover<'_> {
     }
 
     /// Verifies that `role` knows one of this node's secrets. Returns the index of that secret.
+    /// If neither node has a secret, the check passes with the index 0.
     pub(super) fn check(
         &self,
         given: Option<Proof>,
@@ -95,17 +96,19 @@ impl Prover<'_> {
     ) -> Result<u8, Refusal> {
         // The raw secret is checked too, so that a node with a secret refuses all peers if its
         // driver has supplied no stretched keys.
-        if self.key(0).or_else(|| self.plain(0)).is_none() && given.is_none() {
+        let has_secret = self.key(0).or_else(|| self.plain(0)).is_some();
+        if !has_secret && given.is_none() {
             return Ok(0);
         }
 
-        let given = [given, self.auth.previous];
-        let is_valid = |number: &u8| {
-            let expected = self.proof(*number, role, first, second);
-            expected
-                .is_some_and(|expected| given.iter().flatten().any(|it| expected.ct_eq(it).into()))
-        };
-        (0..MAX_SECRETS).find(is_valid).ok_or(Refusal::Secret)
+        // While the secret is rotated, the peer may prove two secrets, and this node may have two.
+        // One secret that both know is enough, and the current one is preferred.
+        let peer_proofs = [given, self.auth.previous];
+        let is_given =
+            |expected: Proof| peer_proofs.iter().flatten().any(|it| expected.ct_eq(it).into());
+        let is_shared =
+            |number: &u8| self.proof(*number, role, first, second).is_some_and(is_given);
+        (0..MAX_SECRETS).find(is_shared).ok_or(Refusal::Secret)
     }
 
     /// The proof of a refusal. `refused` is the hello of the refused node.

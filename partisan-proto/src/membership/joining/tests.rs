@@ -178,12 +178,13 @@ fn a_contact_that_closes_or_declines_is_dialed_with_backoff() {
 fn the_first_refusal_by_a_manager_delays_the_next_dial() {
     let mut machine = joiner();
     let a = spec_at("a", 2);
-    let contact = dialed(&machine.command(1, Command::Join(Contact::from(&*a))))[0].0;
+    let (contact, _) = dialed(&machine.command(1, Command::Join(Contact::from(&*a))))[0];
     machine.up(&a, 1, ConnectionId::dialled(1), Some(contact));
 
     let answer = JoinError::Refused(Refusal::NotWanted);
     let again = machine.run(|joiner, cx| joiner.joining.declined(cx, a.id(), &answer));
-    assert_eq!(dialed(&again)[0].1, 1);
+    let (_, earlier_failures) = dialed(&again)[0];
+    assert_eq!(earlier_failures, 1, "a dial waits for its backoff only after a failure");
 }
 
 #[test]

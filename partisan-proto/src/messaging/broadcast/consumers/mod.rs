@@ -70,7 +70,8 @@ fn size_of_run(cx: &Env<'_>, run: &Run) -> u64 {
 }
 
 impl Consumer {
-    /// Shares what was taken since the last report among the origins, and returns them.
+    /// Handles a report of the queue's size. What the consumer has taken from the queue since the last
+    /// report is credited to the origins in equal shares. Returns the origins whose credit may have grown.
     fn on_backlog(&mut self, backlog: Option<u64>) -> Vec<Instance> {
         let before = core::mem::replace(&mut self.backlog, backlog);
         let mut taken = before.zip(backlog).map_or(0, |(before, now)| before.saturating_sub(now));
@@ -78,11 +79,14 @@ impl Consumer {
             return Vec::new();
         }
 
-        // The smallest come first, so that the others get what those leave of their shares.
+        // This is max-min fairness. An origin gets no more than it has queued, and the smallest come
+        // first, so that the others share what those do not need.
         let mut gauges = Vec::from_iter(self.origins.values_mut());
         gauges.sort_unstable_by_key(|gauge| gauge.level());
-        for (sharers, gauge) in (1..=gauges.len() as u64).rev().zip(gauges) {
-            let share = gauge.level().min(taken / sharers);
+        let count = gauges.len();
+        for (index, gauge) in gauges.into_iter().enumerate() {
+            let origins_left = (count - index) as u64;
+            let share = gauge.level().min(taken / origins_left);
             gauge.remove(share);
             taken -= share;
         }

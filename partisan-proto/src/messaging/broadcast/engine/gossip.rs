@@ -173,7 +173,7 @@ impl Engine {
         let has_supplier = self.flow.windows().supplier(id.origin).is_some();
         let is_expected = has_supplier && has_flow_control(cx.routes, from);
         if is_link && !is_expected && !self.log.seen().is_history(id) {
-            self.trees.on_duplicate(cx, from, &run[0], self.log.cache().via(id));
+            self.trees.on_duplicate(cx, from, &run[0], self.log.cache().first_sender(id));
         }
     }
 

@@ -58,6 +58,25 @@ pub(crate) struct Pins {
     handlers: Vec<(HandlerId, u64)>,
 }
 
+/// Who sent the first copy of a message that this node has.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum FirstSender {
+    /// This node broadcast the message.
+    ThisNode,
+    Neighbor(NodeId),
+    /// The message is no longer in the cache.
+    Forgotten,
+}
+
+impl FirstSender {
+    pub(crate) const fn neighbor(self) -> Option<NodeId> {
+        match self {
+            Self::Neighbor(node) => Some(node),
+            Self::ThisNode | Self::Forgotten => None,
+        }
+    }
+}
+
 /// How and when a run has arrived.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival {
@@ -404,9 +423,9 @@ impl Cache {
         alloc::vec![onward(batch.finish(first, entry.first.handler, entry.first.own))]
     }
 
-    /// The neighbor that first sent a cached message, or `Some(None)` if this node broadcast it.
-    pub(crate) fn via(&self, id: MessageId) -> Option<Option<NodeId>> {
-        self.find(id).map(|(entry, _)| entry.via)
+    pub(crate) fn first_sender(&self, id: MessageId) -> FirstSender {
+        let Some((entry, _)) = self.find(id) else { return FirstSender::Forgotten };
+        entry.via.map_or(FirstSender::ThisNode, FirstSender::Neighbor)
     }
 
     pub(crate) fn arrived_at(&self, id: MessageId) -> Option<Instant> {

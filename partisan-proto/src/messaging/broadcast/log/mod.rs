@@ -13,7 +13,7 @@ mod seen;
 mod summary;
 mod unvalidated;
 
-pub(super) use cache::{Arrival, Cache, Pins, SHARED_OVERHEAD, detach_from_buffer};
+pub(super) use cache::{Arrival, Cache, FirstSender, Pins, SHARED_OVERHEAD, detach_from_buffer};
 pub(super) use seen::{Loss, Overflow, Seen};
 pub(super) use unvalidated::{Unforwarded, Unvalidated};
 

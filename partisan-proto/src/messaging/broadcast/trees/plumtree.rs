@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 use super::Trees;
 use crate::messaging::broadcast::control::{is_control, is_flooded};
 use crate::messaging::broadcast::env::Env;
+use crate::messaging::broadcast::log::FirstSender;
 use crate::types::log::{Field, Scope, Value, debug};
 use crate::types::{Bounded, NodeId};
 use crate::wire::{BroadcastMessage, Graft, PlumtreeMessage, TreeId};
@@ -95,34 +96,37 @@ impl Trees {
         }
     }
 
-    /// Handles a further copy of a message. `via` is the neighbor that sent the first one, `Some(None)` if
-    /// this node did, and `None` if that is forgotten.
+    /// Handles a further copy of a message.
     pub(crate) fn on_duplicate(
         &mut self,
         cx: &mut Env<'_>,
         from: NodeId,
         message: &BroadcastMessage,
-        via: Option<Option<NodeId>>,
+        first: FirstSender,
     ) {
         let (id, _) = self.resolve(message.own, message.id.origin);
         if is_shaped_by_messages(cx, id) {
-            self.prune(cx, from, id, via);
+            self.prune(cx, from, id, first);
         } else if !is_control(message.handler) {
-            self.prune_graft(cx, from, id, via.flatten());
+            self.prune_graft(cx, from, id, first.neighbor());
         }
     }
 
     /// Prunes a link whose message had already arrived on another eager link, or is this node's own.
-    fn prune(&mut self, cx: &mut Env<'_>, from: NodeId, id: TreeId, via: Option<Option<NodeId>>) {
+    fn prune(&mut self, cx: &mut Env<'_>, from: NodeId, id: TreeId, first: FirstSender) {
         let Some(tree) = self.tree_mut(id) else { return };
-        let is_redundant =
-            via.is_some_and(|via| via.is_none_or(|via| via != from && tree.is_eager(via)));
+        let is_redundant = match first {
+            FirstSender::ThisNode => true,
+            FirstSender::Neighbor(via) => via != from && tree.is_eager(via),
+            // The first copy may have come on this very link.
+            FirstSender::Forgotten => false,
+        };
         // If the link is already lazy at this end, a PRUNE is probably in flight, so back off.
         let is_due = tree.is_eager(from) || tree.count_duplicate(from).is_power_of_two();
 
         if is_redundant && is_due && tree.demote(from) {
             if tree.parent == Some(from) {
-                tree.parent = via.flatten();
+                tree.parent = first.neighbor();
             }
             send_prune(cx, from, id, "it sent a duplicate");
         }

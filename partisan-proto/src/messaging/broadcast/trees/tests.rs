@@ -1,6 +1,7 @@
 //! The trees alone, and what the tests of several nodes need of their state.
 
 use super::*;
+use crate::messaging::broadcast::log::FirstSender;
 use crate::messaging::broadcast::tests::net::message;
 use crate::messaging::broadcast::tests::solo::Solo;
 use crate::wire::{BroadcastMessage, Heartbeat, PlumtreeMessage};
@@ -67,7 +68,7 @@ fn a_graft_makes_a_link_eager_until_it_delivers_a_duplicate() {
     trees.on_graft(&mut solo.cx(), other, id);
     assert_eq!(all.map(trees.eager_push(&solo.cx(), &gossip(1))), [true, true, false]);
 
-    trees.on_duplicate(&mut solo.cx(), other, &gossip(1), Some(Some(parent)));
+    trees.on_duplicate(&mut solo.cx(), other, &gossip(1), FirstSender::Neighbor(parent));
     assert_eq!(all.map(trees.eager_push(&solo.cx(), &gossip(1))), [true, false, false]);
     assert_eq!(solo.take_plumtree(), [(other, PlumtreeMessage::Prune(id))]);
 }
@@ -77,7 +78,7 @@ fn a_link_that_never_stops_sending_duplicates_keeps_getting_prunes() {
     let (mut solo, mut trees, [parent, other, _], _) = settled();
     let mut prunes_for = |duplicates| {
         for _ in 0..duplicates {
-            trees.on_duplicate(&mut solo.cx(), other, &gossip(1), Some(Some(parent)));
+            trees.on_duplicate(&mut solo.cx(), other, &gossip(1), FirstSender::Neighbor(parent));
         }
         solo.take_plumtree().len()
     };

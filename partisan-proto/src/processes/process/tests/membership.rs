@@ -25,6 +25,7 @@ fn change(net: &mut Net, requested_changes: &Shared<Change>) {
     net.command(0, Command::UpdateMembers(vec![]));
 }
 
+/// Lets process 1 of node 0 wait for members that are newer than the version `known`. `number` names the wait.
 fn wait(net: &mut Net, number: u64, known: Option<u64>) {
     act(net, 0, 1, ProcessAct::AwaitMembers { number, known });
 }
@@ -63,12 +64,15 @@ fn members_are_sent_immediately_for_a_stale_version_and_otherwise_on_the_next_ch
 #[test]
 fn a_canceled_wait_gets_no_notification() {
     let (mut net, requested_changes) = node(&Config::default());
-    wait(&mut net, 1, Some(0));
-    act(&mut net, 0, 1, ProcessAct::Demonitor { number: 1 });
+    let canceled = 1;
+    let version = 0;
+    wait(&mut net, canceled, Some(version));
+    act(&mut net, 0, 1, ProcessAct::Demonitor { number: canceled });
     change(&mut net, &requested_changes);
     assert_eq!(received(&mut net), []);
 
-    wait(&mut net, 2, Some(1));
+    // The exit of the process cancels a wait too.
+    wait(&mut net, canceled + 1, Some(version + 1));
     end(&mut net, 0, 1, ExitReason::Normal);
     assert_clean(&net);
 }

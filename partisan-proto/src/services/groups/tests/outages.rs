@@ -151,13 +151,14 @@ fn a_late_partner_voids_no_roll_call_if_its_session_times_out() {
 #[test]
 fn a_roll_call_with_more_names_than_there_can_be_records_is_void() {
     let mut call = RollCall::default();
-    join(
-        &mut call,
-        node(2),
-        (0..=MAX_RECORDS as u32).map(u32::to_be_bytes).collect(),
-        vec![node(MAX_RECORDS as u64)],
-    );
-    assert_eq!(complete(&mut call, at(0)), (MAX_RECORDS, vec![]));
+    // The partner sends one name too many, so the call drops the name of the only expected node.
+    let names = (0..=MAX_RECORDS as u32).map(u32::to_be_bytes).collect();
+    let expected = node(MAX_RECORDS as u64);
+    join(&mut call, node(2), names, vec![expected]);
+
+    let (names_sent, absent) = complete(&mut call, at(0));
+    assert_eq!(names_sent, MAX_RECORDS);
+    assert_eq!(absent, [], "a void call suspects nobody");
 }
 
 #[test]

@@ -154,15 +154,19 @@ fn the_entry_for_expired_tombstones_keeps_its_bytes() {
 
 #[test]
 fn a_second_source_rewinds_only_a_replica_that_stands_still_and_ever_more_rarely() {
+    // Both sources have expired a tombstone, so they must send a snapshot. It has nine pages.
     let [mut first, mut second] = [(); 2].map(|()| Source::new(owner(9 * PAGE)));
     [&mut first, &mut second].into_iter().for_each(|it| leave_long_ago(&mut it.records, &[7]));
     let mut replica = records(2);
+
+    // While the first source sends a page each second, the second one sends none.
     for now in 0..5 {
         first.serve(now..now + 1, &mut replica);
         assert_eq!(second.answer(now, &known(&replica))[0].changes, []);
     }
 
-    // All these answers are lost.
+    // The first source falls silent, and all answers of the second are lost. After each rewind, that one
+    // takes a second to observe the version, and then waits twice as long as before: 2, 4 and 8 s.
     let rewinds = (5..30).filter(|now| second.answer(*now, &known(&replica))[0].anew);
     assert_eq!(Vec::from_iter(rewinds), [5, 8, 13, 22]);
 }
