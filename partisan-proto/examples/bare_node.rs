@@ -6,8 +6,11 @@ use std::error::Error;
 use std::sync::Arc;
 
 use partisan_proto::interface::{Lane, ProcessAct};
-use partisan_proto::types::{ConnectionId, OpenError, Serial, Ticket};
-use partisan_proto::*;
+use partisan_proto::types::{CloseReason, ConnectionId, OpenError, Serial, Ticket};
+use partisan_proto::{
+    Action, Address, ChannelOptions, Channels, Command, Config, Contact, Duration, Event,
+    ExitReason, Incarnation, Instant, Node, NodeOptions, NodeSpec, Outbox, ProcessId, Signal,
+};
 
 #[derive(Default)]
 struct Driver {
@@ -118,7 +121,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     // Alice has met Carol through Bob.
     let carol = ProcessId { serial: process, ..driver.nodes[&3].0.own_process() };
     let channel = config.channels.id("bulk").ok_or("the channel is not configured")?;
-    let hello = Send {
+    let hello = partisan_proto::Send {
         to: carol.node,
         channel,
         key: None,

@@ -13,10 +13,16 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use partisan_proto::config::PluggableConfig;
+use partisan_proto::interface::{Context, Me};
+use partisan_proto::membership::Manager;
 use partisan_proto::membership::pluggable::Pluggable;
 use partisan_proto::membership::pluggable::strategy::{Outcome, Outcomes, Saved, Strategy};
+use partisan_proto::types::{CloseReason, ConnectionId, Instance, Refusal, Ticket};
 use partisan_proto::wire::{ControlMessage, StableHasher};
-use partisan_proto::*;
+use partisan_proto::{
+    Action, Address, Command, Config, Contact, Event, Incarnation, Instant, Member, Node, NodeId,
+    NodeOptions, NodeSpec, Outbox,
+};
 
 /// Remembers every peer that was connected.
 #[derive(Debug)]

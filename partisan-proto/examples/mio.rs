@@ -24,7 +24,10 @@ use partisan_proto::endpoint::{EncryptionMode, Endpoint, EndpointEvent, Endpoint
 use partisan_proto::interface::{Delivery, Snapshot};
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::supervisor::Strategy;
-use partisan_proto::processes::behaviour::*;
+use partisan_proto::processes::behaviour::{
+    CallResult, Caller, ChildSpec, GenServer, Never, Next, Protocol, ServerProcess, Supervisor,
+    SupervisorProcess,
+};
 use partisan_proto::types::{ConnectionId, OpenError};
 use partisan_proto::wire::Destination;
 use partisan_proto::{Address, Contact, Instant};

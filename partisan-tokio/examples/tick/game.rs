@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use partisan_proto::processes::ActorContext;
-use partisan_proto::processes::behaviour::*;
+use partisan_proto::processes::behaviour::{
+    CallResult, Caller, GenServer, Never, Next, Protocol, ServerProcess,
+};
 use partisan_proto::processes::client::{Group, ServiceError, Topic};
 use partisan_proto::processes::groups::MemberChange;
 use partisan_proto::processes::keyed::KeyedOptions;
