@@ -122,6 +122,7 @@ type Series = (&'static str, Vec<(&'static str, std::borrow::Cow<'static, str>)>
 #[derive(Debug)]
 #[repr(align(64))]
 pub(crate) struct Driver {
+    // The node's identity, settings and environment.
     /// The identifier of this node.
     pub(crate) me: NodeId,
     pub(crate) config: Arc<Config>,
@@ -133,6 +134,8 @@ pub(crate) struct Driver {
     pub(crate) node_names: NodeNames,
     /// Upgrades connections to TLS. `None` if this node does not encrypt.
     pub(crate) tls: Option<Arc<Tls>>,
+
+    // The queues into the event loop.
     /// Sends events from tasks to the event loop.
     pub(crate) events: mpsc::Sender<LoopEvent>,
     /// Sends requests from handles to the event loop. Weak, so the node stops with its last handle.
@@ -143,19 +146,27 @@ pub(crate) struct Driver {
     pub(super) loop_capacity: Arc<Semaphore>,
     /// One permit for each message that may wait for the event loop in a run.
     pub(crate) run_capacity: Arc<Semaphore>,
+
+    // The state directory.
     pub(crate) state_dir: Option<PathBuf>,
     /// The claim on the state directory. Weak, so that handles of a stopped node do not hold it.
     pub(crate) claim: Weak<Claim>,
     /// Reads and writes the file of a voter's fencing token.
     pub(crate) fence_worker: FileWorker,
+
+    // The snapshot of the routes and members, and the senders that wait.
     pub(crate) published: ArcSwap<Published>,
     /// Incremented whenever a snapshot is published, and once more when the node stops.
     pub(crate) version: watch::Sender<u64>,
     /// Wakes the senders that are paused by a remote receiver's backpressure.
     pub(super) paused_senders: Mutex<HeldSenders<Arc<Notify>>>,
-    /// See [`Driver::line`].
+    /// The queues of senders that wait for capacity in the core: see [`Driver::line`].
     pub(super) lines: Mutex<Vec<(Awaited, Arc<tokio::sync::Mutex<()>>)>>,
+    /// The sessions on demand that senders have requested since the event loop last checked.
     pub(super) wanted: RequestedSessions,
+
+    // The node's life cycle.
+    /// Becomes true when the node has stopped.
     pub(crate) stopped: watch::Sender<bool>,
     /// The same as `stopped`, but cheap enough to read for every message.
     pub(crate) has_stopped: AtomicBool,
@@ -163,15 +174,28 @@ pub(crate) struct Driver {
     pub(super) is_starting: AtomicBool,
     /// True from the first phase of a graceful shutdown on.
     pub(crate) is_stopping: AtomicBool,
+
+    // The receivers of messages and broadcasts.
     pub(crate) mailboxes: Arc<Mailboxes>,
+    /// The subscribers of each broadcast handler.
     pub(crate) subscriptions: Arc<Subscriptions>,
+    /// The broadcast stores and the cost oracle, which answer the core's queries.
     pub(crate) query_handlers: Arc<QueryHandlers>,
+
+    // Operations and calls.
+    /// Sends the operations of processes to the event loop.
     pub(crate) operations: OperationSender,
     pub(crate) calls: CallTables,
     pub(crate) spans: Spans,
+    /// How many calls each kind of server has handled, and how long they took.
     pub(crate) handled: CallMetrics,
+
+    // Outgoing acknowledged messages and broadcasts.
+    /// The acknowledged messages that wait for the event loop.
     pub(crate) intake: Intake,
     pub(crate) bursts: Bursts,
+
+    // Processes, functions and services.
     /// The process on whose behalf handles make calls and set monitors.
     pub(crate) own: Arc<ProcessState>,
     /// The serial number of the last process.
@@ -179,24 +203,32 @@ pub(crate) struct Driver {
     pub(crate) functions: Functions,
     pub(crate) services: Services,
     pub(crate) overviews: Overviews,
+
+    // The tags, the interposers and the clock.
     /// The node's current tags.
     pub(crate) tags: Mutex<Tags>,
     pub(crate) interception: Arc<Interception>,
     /// The protocol's clock.
     pub(crate) steady: SteadyClock,
+
+    // Metrics and readiness.
     pub(crate) counters: DriverCounters,
     pub(crate) protocol_counters: Mutex<Counters>,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) readiness: Mutex<Readiness>,
     /// Each [`ReadyGuard`](crate::ReadyGuard) holds a clone.
     pub(crate) ready_guards: Arc<()>,
+
+    // The state of other features.
     pub(crate) canceled_spawns: CanceledSpawns,
     /// The configured limits that several kinds of keyed servers share.
     pub(crate) keyed_limits: AssertUnwindSafe<SharedLimits>,
+    /// The state file that the node could not use at its start, if any.
     pub(crate) recovered: Option<Recovered>,
+    /// The names of nodes, for descriptions of events.
     pub(crate) names: Names,
     pub(crate) erlang: ErlangConnections,
-    /// `None` once the node has stopped, so that event streams end.
+    /// Sends the node's events to its event streams. `None` once the node has stopped, so that they end.
     pub(crate) subscribers: Mutex<Option<broadcast::Sender<NodeEvent>>>,
 }
 
