@@ -1,5 +1,8 @@
 //! A `tracing` subscriber that prints the library's log as text or as JSON.
 //!
+//! It stands in for `tracing-subscriber`, because each user of the default feature `cli` would have
+//! to build that crate and its dependencies.
+//!
 //! The text format omits cluster events, because the console already prints them.
 
 use std::fmt;
