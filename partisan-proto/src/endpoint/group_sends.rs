@@ -332,13 +332,15 @@ impl Endpoint {
         self.complete(ticket, outcome.ok_or_else(|| CallError::Timeout.into()));
     }
 
+    /// Forgets a send, frees its share of the group's limits, and ends the process for its receipts.
     fn remove_send(&mut self, ticket: Ticket) -> Option<GroupSend> {
         let send = self.group_sends.all.remove(&ticket)?;
 
         // A group's last send removes its entry in `loads`.
-        let (count, load) = self.group_sends.loads.remove(&send.group)?;
-        let rest = (count > 1).then(|| (send.group.clone(), (count - 1, load - send.bytes)));
-        self.group_sends.loads.extend(rest);
+        let (count, bytes) = self.group_sends.loads.remove(&send.group)?;
+        if count > 1 {
+            self.group_sends.loads.insert(send.group.clone(), (count - 1, bytes - send.bytes));
+        }
 
         if let Some(receipts) = send.receipts {
             self.end(self.now, receipts, ExitReason::Normal);

@@ -250,14 +250,17 @@ impl Parts<'_> {
         self.continue_departure(cx);
     }
 
+    /// Delivers a notice to the library's servers that it concerns, and records which of them must confirm it.
     fn notify_servers(&mut self, cx: &mut Context<'_>, notice: Notice) {
         let node = cx.me.instance.node;
         let birth = self.optional.birth();
-        let with_leases = notice != Notice::HandOver;
+        // A handover concerns only the routers, which are the servers that hand over shards.
+        let is_handover = notice == Notice::HandOver;
+        let with_leases = !is_handover;
 
         for process in self.servers(cx, with_leases) {
             // Before a handover, report the open sessions on demand to the server.
-            if notice == Notice::HandOver {
+            if is_handover {
                 let sessions = cx.routes.on_demand().map(|it| ReachNews::Session(it.instance.node));
                 let signals: Vec<_> = sessions.map(Signal::Reach).collect();
                 signals.into_iter().for_each(|signal| cx.act(Action::Signal { process, signal }));

@@ -141,7 +141,8 @@ impl<'a> ReportBuilder<'a> {
         Self { recording, names: NodeNames::new(names) }
     }
 
-    /// Builds the [`Failure`]. Its report and picture show the events that `filter` selects.
+    /// Builds the [`Failure`]. Its report and picture show the events that `filter` selects, and
+    /// `count` says how many.
     pub(super) fn failure(
         &self,
         seed: u64,
@@ -156,9 +157,11 @@ impl<'a> ReportBuilder<'a> {
         let nodes: Vec<_> = nodes.iter().map(|name| printable(name.as_str())).collect();
         heading.extend(filter.unknown_node(&nodes));
 
+        // The recording has dropped its oldest events, but they still count.
         let all = dropped + events.len();
         let shown = self.select(count, filter);
         let mut report = heading.join("\n") + "\n";
+        // The shown events are the tail if they reach the end of the run without a gap.
         let is_tail = shown.first().is_some_and(|first| first.number + shown.len() == all);
         // Writing to a string does not fail.
         if !is_tail && all > 0 {
@@ -173,6 +176,7 @@ impl<'a> ReportBuilder<'a> {
         report += &format!("{:>9}  {FAILURE_LINE}\n", seconds(end));
         let picture = self.sequence(heading, &shown, end).picture();
 
+        // Unlike the report, `conversation` has the last events whatever the filter says.
         let first = events.len().saturating_sub(count.max(MIN_TRACE_EVENTS));
         let lines: Vec<_> = (first..events.len()).map(|index| self.line(index)).collect();
         Failure {

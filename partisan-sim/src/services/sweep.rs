@@ -448,13 +448,17 @@ impl Runner<'_, '_> {
         self.watchdog.watch(seed, runtime.handle().clone(), || self.run_on(runtime, seed, mode))
     }
 
+    /// Runs the test once, drops the runtime, and turns the outcome and any panics into a verdict.
     fn run_on(&self, runtime: Runtime, seed: u64, mode: Mode) -> Run {
         let (failure_tx, failed) = mpsc::unbounded_channel();
         let task_panicked = || (FailureKind::Panic, String::from("a handler or task"));
         // Stop the run at the panic, so that the report's last events are those that led to it.
-        let strict = self.sweep.fails_on_panics.then(|| failure_tx.clone());
-        let on_panic =
-            move || strict.iter().for_each(|failure_tx| _ = failure_tx.send(task_panicked()));
+        let panic_tx = self.sweep.fails_on_panics.then(|| failure_tx.clone());
+        let on_panic = move || {
+            if let Some(panic_tx) = &panic_tx {
+                _ = panic_tx.send(task_panicked());
+            }
+        };
 
         let faults = Faults::new(mode.only, self.sweep.scales_faults);
         let simulation = runtime.block_on(async { Simulation::new(seed, faults, failure_tx) });
@@ -481,6 +485,7 @@ impl Runner<'_, '_> {
         let has_fatal_panic = self.sweep.fails_on_panics && !panics.is_empty();
         let outcome = outcome.or_else(|| has_fatal_panic.then(task_panicked));
         let verdict = outcome.map(|(kind, mut explanation)| {
+            // The last panic is the one that has failed the run.
             if kind == FailureKind::Panic {
                 explanation = format!("{explanation} {}", panics.pop().unwrap_or_default());
             }
