@@ -16,6 +16,8 @@ permissions:
 env:
   # For the jobs that deny warnings, because each Rust release adds lints. The other jobs use stable.
   LINT_TOOLCHAIN: "1.95.0"
+  # A script fails instead of skipping a check that the machine cannot run.
+  PARTISAN_CHECKS: required
 
 concurrency:
   # A push must not wait for the weekly run, which takes hours.
@@ -40,8 +42,6 @@ jobs:
       - run: .ci/run long
       - run: .ci/run extended
         env:
-          # Fails instead of skipping the tests under the conditions of a laptop.
-          PARTISAN_LAPTOP: required
           # Runs the deployment checks as root, through sudo, and fails instead of skipping them.
           PARTISAN_DEPLOYMENTS: required
 
@@ -73,6 +73,8 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install "$LINT_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - run: rustup default "$LINT_TOOLCHAIN"
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: sudo apt-get update && sudo apt-get install --yes dnsmasq-base
       - run: .ci/run nightly
         env:
           PARTISAN_DEPLOYMENTS: required
@@ -99,7 +101,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      # The script skips each check whose toolchain is missing.
       - name: Install the oldest supported Rust and the other targets
         run: |
           oldest=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)

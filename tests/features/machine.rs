@@ -1,11 +1,13 @@
 //! Adapts tests to the machine that runs them.
 
+use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::{env, thread};
 
 use tempfile::TempDir;
 
 /// Prints why the calling test cannot run on this machine. The test then returns.
+/// The line also goes to the file `PARTISAN_SKIP_LOG`, which `.ci/run` prints at its end.
 ///
 /// # Panics
 /// If the variable `PARTISAN_SKIPS` is `forbidden`, as in `.ci/run`.
@@ -17,6 +19,10 @@ pub fn skip_test(reason: &str) {
     // The test harness would hide the output of `eprintln!`.
     let line = format!("skipped {}: {reason}\n", thread::current().name().unwrap_or("a test"));
     _ = io::stderr().write_all(line.as_bytes());
+    if let Some(path) = env::var_os("PARTISAN_SKIP_LOG") {
+        let log = OpenOptions::new().append(true).open(path);
+        _ = log.and_then(|mut log| log.write_all(line.as_bytes()));
+    }
 }
 
 /// Lets this process and its children open enough sockets for tests that run in parallel. The soft
