@@ -53,8 +53,6 @@ pub struct NodeHost {
     pub(crate) paused: bool,
     /// Whether `env.processes` is present.
     pub(crate) has_processes: bool,
-    /// Whether the node has ever begun a graceful shutdown.
-    pub(crate) has_shut_down: bool,
     pub(crate) env: Box<Environment>,
 }
 
@@ -90,6 +88,8 @@ pub(crate) struct Environment {
     pub(crate) birth: Incarnation,
     /// Whether that incarnation came from a snapshot, and not from the clock.
     pub(crate) has_stored_birth: bool,
+    /// The last incarnation that has begun a graceful shutdown.
+    pub(crate) last_shutdown: Option<Incarnation>,
     /// The processes of the node, if it has had any since its start.
     pub(crate) processes: Option<Box<Processes>>,
     /// The interposers that see the node's messages.
@@ -155,6 +155,7 @@ impl NodeHost {
             observed: None,
             birth: Incarnation::NONE,
             has_stored_birth: false,
+            last_shutdown: None,
             processes: None,
             interposers: None,
             contacts: Vec::new(),
@@ -166,7 +167,6 @@ impl NodeHost {
             wake_generation: 0,
             paused: false,
             has_processes: false,
-            has_shut_down: false,
             env: Box::new(env),
         }
     }

@@ -6,7 +6,8 @@ use partisan_proto::processes::Input;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId, Serial, Target};
 use partisan_proto::{
-    Action, CommandError, Duration, Event, ExitReason, Instant, ProcessId, Signal,
+    Action, CommandError, Duration, Event, ExitReason, Incarnation, Instant, NodeId, ProcessId,
+    Signal,
 };
 
 use super::said::answer_to;
@@ -26,11 +27,15 @@ pub struct Outcomes {
     open: OrderedMap<(usize, RequestId), Asked>,
     /// The calls that have failed as unsent after a go-away. None of them may begin later.
     unsent: OrderedSet<ReplyTo>,
+    /// The request that each process has just taken from its mailbox, until that process acts.
+    just_taken: OrderedMap<(usize, Serial), ReplyTo>,
 }
 
 #[derive(Debug)]
 struct Asked {
     server: Server,
+    /// The earliest incarnation of the server's node that the request can reach.
+    min_incarnation: Incarnation,
     payload: Bytes,
     at: Instant,
     timeout: Option<Duration>,
@@ -55,7 +60,12 @@ impl Outcomes {
     /// Creates a checker that compares against this ground truth.
     #[must_use]
     pub const fn new(truth: Truth) -> Self {
-        Self { truth, open: OrderedMap::new(), unsent: OrderedSet::new() }
+        Self {
+            truth,
+            open: OrderedMap::new(),
+            unsent: OrderedSet::new(),
+            just_taken: OrderedMap::new(),
+        }
     }
 
     fn on_process_action(
@@ -65,6 +75,7 @@ impl Outcomes {
         owner: Serial,
         act: &ProcessAct,
     ) {
+        let just_taken = self.just_taken.remove(&(step.node, owner));
         match act {
             ProcessAct::Ended(_) => self.remove_owner(step.node, owner),
             ProcessAct::Abandon { number } => {
@@ -86,6 +97,7 @@ impl Outcomes {
                     lane: *lane,
                     progress: Progress::NotBegun,
                     server: server.clone(),
+                    min_incarnation: incarnation_seen(world, step.node, server.node()),
                     payload: payload.clone(),
                     at: step.now,
                     timeout: *timeout,
@@ -96,7 +108,15 @@ impl Outcomes {
             ProcessAct::Reply { reply_to, result: Err(failure) }
                 if !CallError::Failed(failure.clone()).may_have_run() =>
             {
-                self.set_progress(world, reply_to, Progress::NotBegun);
+                // The runtime sheds a request as it takes it. A server that has acted on a request
+                // has begun it, whatever it replies. A function has no other act than its reply.
+                if let Some(call) = self.open_call(world, reply_to)
+                    && (call.progress != Progress::Begun
+                        || just_taken == Some(*reply_to)
+                        || matches!(call.server, Server::Function(..)))
+                {
+                    call.progress = Progress::NotBegun;
+                }
             }
             _ => {}
         }
@@ -134,12 +154,15 @@ impl Outcomes {
     }
 
     fn set_progress(&mut self, world: &World, address: &ReplyTo, progress: Progress) {
-        if let Some(caller) = world.number(address.node)
-            && world.hosts()[caller].env.birth == address.birth
-            && let Some(call) = self.open.get_mut(&(caller, address.request))
-        {
+        if let Some(call) = self.open_call(world, address) {
             call.progress = progress;
         }
+    }
+
+    fn open_call(&mut self, world: &World, address: &ReplyTo) -> Option<&mut Asked> {
+        let caller = world.number(address.node)?;
+        let is_current = world.hosts()[caller].env.birth == address.birth;
+        self.open.get_mut(&(caller, address.request)).filter(|_| is_current)
     }
 
     /// A call that waits for a lane must be sent or fail in the step that ends the wait.
@@ -173,8 +196,10 @@ impl Outcomes {
 
         let is_remote = call.server.node() != id(world, step.node);
         let known = self.truth.known();
-        let has_shut_down =
-            world.number(call.server.node()).is_some_and(|it| world.hosts()[it].has_shut_down);
+        // The shutdown of an earlier incarnation excuses nothing.
+        let has_shut_down = world
+            .number(call.server.node())
+            .is_some_and(|it| world.hosts()[it].env.last_shutdown >= Some(call.min_incarnation));
         let has_exited_with = |reason: &ExitReason| match &call.server {
             Server::Process(target) => known.has_exited_with(target, reason),
             Server::Function(..) => false,
@@ -209,7 +234,7 @@ impl Outcomes {
                 known.was_absent_since(target, call.step)
             }
             // A lane shed the call, the server's node was at its request limit, or a shutdown left the
-            // call in a mailbox.
+            // call in a mailbox. Callers retry after this error, so the request must not have begun.
             (Err(CallError::Failed(Failure::Overloaded)), server) => {
                 let caller = id(world, step.node);
                 let is_shed = call.timeout.is_some()
@@ -217,7 +242,8 @@ impl Outcomes {
                 let is_left = has_shut_down
                     && call.progress == Progress::Refusable
                     && matches!(server, Server::Process(it) if known.was_absent_since(it, call.step));
-                is_shed || is_left || known.was_full_since(server.node(), call.step)
+                let is_full = known.was_full_since(server.node(), call.step);
+                (is_shed || is_left || is_full) && call.progress != Progress::Begun
             }
             (Err(CallError::Failed(Failure::Exited(reason))), _) => has_exited_with(reason),
             _ => false,
@@ -258,16 +284,19 @@ impl Checker for Outcomes {
         &mut self,
         world: &World,
         node: usize,
-        (_, input): (ProcessId, &Input),
+        (process, input): (ProcessId, &Input),
         found: &mut Vec<Violation>,
     ) {
+        self.just_taken.remove(&(node, process.serial));
         if let Input::Request { reply_to, .. } = input {
+            self.just_taken.insert((node, process.serial), *reply_to);
             self.on_begun(world, node, reply_to, found);
         }
     }
 
     fn on_crash(&mut self, _: &World, node: usize) {
         self.open.retain(|(of, _), _| *of != node);
+        self.just_taken.retain(|(of, _), _| *of != node);
     }
 
     fn at_rest(&mut self, world: &World, found: &mut Vec<Violation>) {
@@ -284,4 +313,11 @@ impl Checker for Outcomes {
             }
         }
     }
+}
+
+/// The incarnation of `peer` with which a node has a session, or else the latest one of `peer`.
+fn incarnation_seen(world: &World, node: usize, peer: NodeId) -> Incarnation {
+    let session = world.hosts()[node].node().and_then(|node| node.routes().session(peer));
+    let latest = world.number(peer).map(|peer| world.hosts()[peer].env.birth);
+    session.map(|it| it.instance.incarnation).or(latest).unwrap_or(Incarnation::NONE)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use partisan_proto::config::DeliveryConfig;
 use partisan_proto::interface::{Lane, ProcessAct, Server};
-use partisan_proto::processes::Input;
+use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::planted::ExtraBug;
 use partisan_proto::types::{CallError, CloseReason, Failure, Instance, Serial, Target, Ticket};
 use partisan_proto::wire::{ControlMessage, Destination, Frame, ProcessAt, ProcessMessage};
@@ -270,8 +270,94 @@ fn a_call_that_has_begun_and_fails_as_unsent_is_reported() {
         world.shut_down(1, Duration::from_secs(1));
     });
     assert!(matches!(error, CallError::NotSent(_)), "{error:?}");
-    let kinds = Vec::from_iter(world.violations().iter().map(|violation| violation.kind));
+    assert_eq!(violation_kinds(&world), [ViolationKind::Call]);
+}
+
+/// The node crashes without a go-away, so the caller cannot know that the request has not begun.
+#[test]
+fn the_shutdown_of_an_earlier_incarnation_excuses_no_unsent_call() {
+    let run = |is_planted: bool| {
+        let (mut world, _) = cluster();
+        world.shut_down(1, Duration::from_secs(1));
+        world.run_for(Duration::from_secs(3));
+        world.crash(1);
+        world.restart(1, Restart { keep_state: true, new_address: false });
+        world.run_for(Duration::from_secs(30));
+
+        let _planted = is_planted.then(|| ExtraBug::TrustsClosedLane.plant_until_dropped());
+        world.rule(|it: &InFlight<'_>| match it.frame {
+            Frame::Request { .. } => Verdict::Drop,
+            _ => Verdict::Pass,
+        });
+        let server = world.processes(1)[0];
+        let error = error_of_call(&mut world, server, |world| {
+            run_one_second(world);
+            world.crash(1);
+        });
+        (error, violation_kinds(&world))
+    };
+
+    assert_eq!(run(false), (CallError::NoConnection, vec![]));
+    let (error, kinds) = run(true);
+    assert!(matches!(error, CallError::NotSent(_)), "{error:?}");
     assert_eq!(kinds, [ViolationKind::Call]);
+}
+
+/// A cluster in which one request brings a node to its limit, which justifies `Overloaded`.
+fn cluster_with_one_slot() -> World {
+    let mut config = Config::default();
+    config.calls.max_served = 1;
+    cluster_with(config).0
+}
+
+fn violation_kinds(world: &World) -> Vec<ViolationKind> {
+    world.violations().iter().map(|violation| violation.kind).collect()
+}
+
+#[test]
+fn a_call_that_has_begun_and_fails_as_overloaded_is_reported() {
+    let mut world = cluster_with_one_slot();
+    let (server, _) = Probe::spawn(&mut world, 1, |_| {});
+    world.rule(|it: &InFlight<'_>| match it.frame {
+        Frame::Reply { header, .. } => {
+            let mut header = header.clone();
+            header.failure = Some(Failure::Overloaded);
+            rewrite(Frame::Reply { header, payload: Bytes::new() })
+        }
+        _ => Verdict::Pass,
+    });
+
+    let error = error_of_call(&mut world, server, |_| {});
+    assert_eq!(error, CallError::Failed(Failure::Overloaded));
+    assert_eq!(violation_kinds(&world), [ViolationKind::Call]);
+}
+
+#[test]
+fn a_server_that_acts_on_a_request_and_then_refuses_it_is_reported() {
+    #[derive(Debug)]
+    struct Refuser {
+        acts_first: bool,
+    }
+
+    impl Actor for Refuser {
+        fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+            let Input::Request { reply_to, .. } = input else { return };
+            if self.acts_first {
+                cx.send_after(Duration::from_secs(3_600), cx.me(), Bytes::new());
+            }
+            cx.reply(reply_to, Err(Failure::Overloaded));
+        }
+    }
+
+    let run = |acts_first| {
+        let mut world = cluster_with_one_slot();
+        let server = world.spawn(1, Refuser { acts_first }).unwrap();
+        let error = error_of_call(&mut world, server, |_| {});
+        assert_eq!(error, CallError::Failed(Failure::Overloaded));
+        violation_kinds(&world)
+    };
+    assert_eq!(run(false), []);
+    assert_eq!(run(true), [ViolationKind::Call]);
 }
 
 #[test]
