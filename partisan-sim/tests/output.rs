@@ -1,4 +1,4 @@
-//! The program's output into a closed pipe, a full device and a terminal.
+//! The program's output: its verdicts and tables, and how it handles a closed pipe, a full device and a terminal.
 #![cfg(target_os = "linux")]
 
 use std::fs::File;
@@ -11,6 +11,38 @@ fn replay(output: impl Into<Stdio>) -> (Option<i32>, String) {
     let arguments = "replay --seed 1 --nodes 2 --for 1s --trace".split(' ');
     let done = Command::new(PROGRAM).args(arguments).stdout(output).output().unwrap();
     (done.status.code(), String::from_utf8(done.stderr).unwrap())
+}
+
+/// Returns the output of a command that succeeds.
+fn output_of(arguments: &str) -> String {
+    let done = Command::new(PROGRAM).args(arguments.split(' ')).output().unwrap();
+    assert!(done.status.success(), "{done:?}");
+    String::from_utf8(done.stdout).unwrap()
+}
+
+#[test]
+fn a_run_without_checkers_claims_no_verdict() {
+    assert!(output_of("run --nodes 2 --for 1s").ends_with("no violation\n"));
+    for command in ["run", "replay --seed 1", "sweep --seeds 0..1", "report --output /dev/stdout"] {
+        let output = output_of(&format!("{command} --nodes 2 --for 1s --no-checks")).to_lowercase();
+        assert!(output.contains("not checked") && !output.contains("no violation"), "{output}");
+    }
+}
+
+#[test]
+fn a_comparison_has_a_column_for_each_overlay() {
+    let output = output_of("compare --nodes 4 --latency 5ms --json");
+    let object: serde_json::Value = serde_json::from_str(output.lines().last().unwrap()).unwrap();
+    let columns = object["overlays"].as_array().unwrap();
+    let names = Vec::from_iter(columns.iter().map(|column| &column["overlay"]));
+    assert_eq!(names, ["full mesh", "HyParView", "SCAMP v2", "star"]);
+    assert!(columns.iter().all(|column| column["later_message_ms"] == 5.0), "{output}");
+}
+
+#[test]
+fn a_comparison_refuses_a_star_without_clients() {
+    let done = Command::new(PROGRAM).args(["compare", "--nodes", "3"]).output().unwrap();
+    assert_eq!(done.status.code(), Some(2));
 }
 
 #[test]

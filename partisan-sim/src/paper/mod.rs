@@ -10,6 +10,8 @@
 
 pub mod baseline;
 pub mod churn;
+#[doc(hidden)]
+pub mod compare;
 pub mod config;
 pub mod costs;
 mod experiment;

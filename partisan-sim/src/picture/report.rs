@@ -141,12 +141,16 @@ impl Recording {
             number(scenario.nodes as f64),
             scenario.seed
         );
+        let verdict = match self.violations[..] {
+            [] if scenario.checks => "No violation.",
+            [] => "Not checked: the checkers were off.",
+            _ => "Violations were found.",
+        };
         let subtitle = format!(
-            "{} of simulated time, {} events, {} frames. {}",
+            "{} of simulated time, {} events, {} frames. {verdict}",
             span(scenario.span),
             number(self.events as f64),
             number(self.frames as f64),
-            if self.violations.is_empty() { "No violation." } else { "Violations were found." },
         );
         let footer = format!(
             "The seed determines the whole run. Its hash is <code>{:016x}</code>. Run again: \

@@ -18,6 +18,7 @@ use partisan_sim::run::{SettingsFile, quoted};
 use partisan_sim::world::Filter;
 use partisan_sim::{Latency, Scenario, Story, Wire};
 
+use crate::compare::CompareArguments;
 use crate::costs::CostArguments;
 use crate::explore::Explore;
 
@@ -114,6 +115,10 @@ pub(crate) enum Command {
         #[arg(long)]
         pictures: Option<PathBuf>,
     },
+    /// Compare a full mesh, HyParView, SCAMP and a star: connections, idle traffic and latencies.
+    ///
+    /// Each overlay runs with the defaults of a service, not with the presets of `--manager`.
+    Compare(CompareArguments),
     /// Model-check a small cluster: try every message order and every choice of a few faults.
     Explore(Explore),
     /// Reproduce the experiments of a paper and compare the results. The exit code is 20 if a
@@ -152,7 +157,7 @@ pub(crate) enum Command {
         /// The seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// The manager, for `mesh` and `view`.
+        /// The manager, for `mesh` and `view`. As in `run`, its presets are made for finding bugs.
         #[arg(long, default_value = "pluggable")]
         manager: Manager,
         /// How long each run lasts, in simulated time.
@@ -171,7 +176,7 @@ impl Command {
             | Self::Report { cluster, .. } => {
                 cluster.nodes.as_ref().is_some_and(|sizes| sizes.end > LARGE)
             }
-            Self::Explore(_) | Self::Costs(_) => false,
+            Self::Compare(_) | Self::Explore(_) | Self::Costs(_) => false,
             Self::Paper { quick, .. } => !quick,
             Self::Bench { .. } => true,
         }
@@ -184,6 +189,7 @@ impl Command {
             | Self::Replay { cluster, .. }
             | Self::Report { cluster, .. } => cluster.managers().len() > 1,
             Self::Sweep { .. }
+            | Self::Compare(_)
             | Self::Explore(_)
             | Self::Costs(_)
             | Self::Paper { .. }
@@ -245,6 +251,9 @@ fn numbers(text: &str) -> Result<Range<usize>, String> {
 pub(crate) struct Cluster {
     /// The membership manager; `all` runs the sweep with each of them. It replaces the manager in
     /// the settings file, including its options. The default is `pluggable`.
+    /// These presets are made for finding bugs: a third of a star's nodes are servers, X-BOT has
+    /// small views, and no node opens sessions on demand. Use `--settings` to run a service's own
+    /// manager and options, and the command `compare` to choose an overlay.
     #[arg(long, value_parser = managers)]
     manager: Option<Managers>,
     /// The settings file of your service. The nodes use its `[config]` tables, except for secrets,
@@ -281,9 +290,9 @@ pub(crate) struct Cluster {
     /// Whether frames go through the wire codec; by default they do in clusters of up to 200 nodes.
     #[arg(long)]
     wire: Option<WireChoice>,
-    /// Run without checkers, which is faster.
+    /// Run without checkers, which is faster, but verifies no guarantee.
     #[arg(long)]
-    no_checks: bool,
+    pub(crate) no_checks: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -425,7 +434,7 @@ fn span(text: &str) -> Result<Duration, String> {
     duration_text::parse(text).ok_or_else(|| "write a whole number and a unit, as in 60s".into())
 }
 
-fn latency(text: &str) -> Result<Latency, String> {
+pub(crate) fn latency(text: &str) -> Result<Latency, String> {
     let advice = "choose lan, wan, regions, zones, plane, a span such as 5ms, or one for each link \
                   such as 10..50ms";
     Latency::parse(text).ok_or_else(|| advice.into())
@@ -449,7 +458,7 @@ fn size(text: &str) -> Result<usize, String> {
 }
 
 /// Parses a cluster size, or a range `min..max` that includes both ends.
-fn sizes(text: &str) -> Result<Range<usize>, String> {
+pub(crate) fn sizes(text: &str) -> Result<Range<usize>, String> {
     match text.split_once("..") {
         Some((min, max)) => {
             let min = size(min)?;
@@ -458,6 +467,11 @@ fn sizes(text: &str) -> Result<Range<usize>, String> {
         }
         None => size(text).map(|number| number..number + 1),
     }
+}
+
+/// Chooses one of the cluster sizes by the seed.
+pub(crate) fn draw_size(seed: u64, sizes: &Range<usize>) -> usize {
+    sizes.start + (draw(seed, Label::Size, 0, 0) % sizes.len() as u64) as usize
 }
 
 impl Cluster {
@@ -486,9 +500,7 @@ impl Cluster {
 
     /// The scenario of one seed.
     pub(crate) fn scenario(&self, seed: u64, sizes: &Range<usize>) -> Scenario {
-        let sizes = self.nodes.as_ref().unwrap_or(sizes);
-        let spread = sizes.end - sizes.start;
-        let nodes = sizes.start + (draw(seed, Label::Size, 0, 0) % spread as u64) as usize;
+        let nodes = draw_size(seed, self.nodes.as_ref().unwrap_or(sizes));
 
         let has_faults = !self.faults.0.is_empty();
         let formed = self.bootstrap.or_else(|| self.scenario.map(Story::bootstrap));
@@ -547,6 +559,9 @@ impl Cluster {
                 let value = if name == "settings" { quoted(&value) } else { value };
                 out += &format!(" --{name} {value}");
             }
+        }
+        if self.no_checks {
+            out += " --no-checks";
         }
         out
     }

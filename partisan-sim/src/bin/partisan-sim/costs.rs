@@ -23,7 +23,7 @@ pub(crate) struct CostArguments {
     /// The cluster sizes.
     #[arg(long, value_delimiter = ',', default_value = "30,100", value_parser = size)]
     sizes: Vec<usize>,
-    /// The managers, with commas.
+    /// The managers, with commas. As in `run`, their presets are made for finding bugs.
     #[arg(long, value_delimiter = ',', default_value = "hyparview,pluggable")]
     manager: Vec<Manager>,
     /// The seed.

@@ -5,6 +5,7 @@
 
 mod arguments;
 mod bench;
+mod compare;
 mod costs;
 mod explore;
 mod huge_pages;
@@ -34,6 +35,8 @@ use output::{outln, print};
 
 /// How many nodes the runs of a sweep have by default.
 const SWEPT_NODES: Range<usize> = 3..9;
+/// What a run with `--no-checks` prints instead of a verdict.
+const UNCHECKED: &str = "not checked: --no-checks turns the checkers off";
 
 fn main() -> ExitCode {
     let Arguments { command, json } = match Arguments::try_parse() {
@@ -71,6 +74,7 @@ fn main() -> ExitCode {
         Command::Report { seed, cluster, output, pictures } => {
             report::report(seed, &cluster, &output, pictures.as_deref())
         }
+        Command::Compare(compare) => compare.run(),
         Command::Explore(explore) => explore.run(),
         Command::Costs(costs) => costs.run(),
         Command::Paper { paper, quick, seeds, jobs, output } => {
@@ -181,10 +185,12 @@ fn print_report(scenario: &Scenario, report: &Report, given: &str) {
     for violation in &report.violations {
         outln!("{violation}");
     }
-    if report.violations.is_empty() {
+    if !report.violations.is_empty() {
+        outln!("again: {}", scenario.command(given));
+    } else if scenario.checks {
         outln!("no violation");
     } else {
-        outln!("again: {}", scenario.command(given));
+        outln!("{UNCHECKED}");
     }
 }
 
@@ -252,6 +258,9 @@ fn sweep(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64) 
     });
     bar.finish_and_clear();
     outln!("{seeds} seeds, {} failed; {events} events in {wall_seconds:.1} s", failed.len());
+    if cluster.no_checks {
+        outln!("{UNCHECKED}");
+    }
     let code = failed.first().map_or(0, |(_, report)| report.exit_code());
     let failure = |(seed, report): &(u64, Report)| {
         let mut object = violation_json(&report.violations[0]);
@@ -287,6 +296,9 @@ fn shrunk(scenario: &Scenario, given: &str) -> (u8, Value) {
     bar.finish_and_clear();
     let Some((small, kind)) = found else {
         outln!("seed {} does not fail", scenario.seed);
+        if !scenario.checks {
+            outln!("{UNCHECKED}");
+        }
         return (0, json!({ "violations": [] }));
     };
     let plan = small.plan();

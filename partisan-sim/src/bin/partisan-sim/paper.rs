@@ -22,13 +22,20 @@ const PROGRESS_STEPS: f64 = 1_000.0;
 /// Shows a progress bar for each running experiment and one for all of them. Without a terminal it
 /// prints a line for each experiment instead.
 #[derive(Default)]
-struct Bars {
+pub(crate) struct Bars {
     group: MultiProgress,
     all: OnceLock<ProgressBar>,
     each: Mutex<BTreeMap<usize, ProgressBar>>,
 }
 
 impl Bars {
+    /// Removes the last bar, once all experiments have ended.
+    pub(crate) fn clear(&self) {
+        if let Some(all) = self.all.get() {
+            all.finish_and_clear();
+        }
+    }
+
     fn each(&self) -> MutexGuard<'_, BTreeMap<usize, ProgressBar>> {
         self.each.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -83,9 +90,7 @@ pub(crate) fn paper(paper: Paper, options: &Options, output: Option<&Path>) -> (
     let bars = Arc::new(Bars::default());
     let watcher: Arc<dyn Watcher> = bars.clone();
     let findings = paper.run(options, &watcher);
-    if let Some(all) = bars.all.get() {
-        all.finish_and_clear();
-    }
+    bars.clear();
 
     print(format_args!("{}", findings.table()));
     let rows: Vec<Value> = findings.rows.iter().map(to_json).collect();

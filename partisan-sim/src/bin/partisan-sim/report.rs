@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::Cluster;
 use crate::output::{errln, outln};
-use crate::{bar, violation_json};
+use crate::{UNCHECKED, bar, violation_json};
 
 /// Runs a seed and writes its report, and its pictures if a folder is given.
 pub(crate) fn report(
@@ -54,6 +54,9 @@ pub(crate) fn report(
     );
     for violation in recording.violations() {
         outln!("{violation}");
+    }
+    if !scenario.checks {
+        outln!("{UNCHECKED}");
     }
     let violations: Vec<_> = recording.violations().iter().map(violation_json).collect();
     let object = json!({ "seed": seed, "shape": shape, "violations": violations });
