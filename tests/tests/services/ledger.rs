@@ -2,15 +2,18 @@
 //!
 //! A large workload does not stop at a violation, because [`Sweep`] would skip the later seeds and
 //! replay the failed one for minutes. It records each check in a [`Ledger`] instead, so one sweep
-//! counts the violations of all guarantees.
+//! counts the violations of all guarantees. It also counts the uses of each *allowance*, a case that
+//! a checker excuses, so that an excuse which hides most of a check does not go unnoticed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
 use tokio::time::Instant;
 
+use crate::plans::PLAN_VARIABLE;
 use crate::support::Outcome;
 
 /// For how many seeds the summary describes the violations of one guarantee.
@@ -28,6 +31,7 @@ struct Entries {
     /// What the workload did, in chronological order.
     events: Vec<(Duration, String)>,
     guarantees: BTreeMap<&'static str, Tally>,
+    allowances: BTreeMap<&'static str, usize>,
 }
 
 /// The results for one guarantee in a run.
@@ -35,6 +39,22 @@ struct Entries {
 struct Tally {
     checks: u64,
     violations: Vec<(Duration, String)>,
+}
+
+/// The results of one or more sweeps.
+#[derive(Default)]
+pub(crate) struct Summary {
+    /// The guarantees that were checked at least once.
+    pub(crate) checked: BTreeSet<&'static str>,
+    /// The violated guarantees, each with its seeds and the command that repeats the first.
+    violated: Vec<String>,
+}
+
+/// The results of all runs of a sweep.
+#[derive(Default)]
+struct Totals {
+    guarantees: BTreeMap<&'static str, Total>,
+    allowances: BTreeMap<&'static str, usize>,
 }
 
 /// The results for one guarantee in a sweep.
@@ -91,6 +111,11 @@ impl Ledger {
         self.check(guarantee, outcome.is_ok(), || outcome.err().unwrap_or_default());
     }
 
+    /// Counts the cases that a checker has just excused. Zero lists the allowance as unused.
+    pub(crate) fn allow(&self, allowance: &'static str, uses: usize) {
+        *self.entries().allowances.entry(allowance).or_default() += uses;
+    }
+
     /// Fails with the first violation of a guarantee, if there is one.
     pub(crate) fn verdict(&self) -> Outcome {
         let entries = self.entries();
@@ -126,43 +151,95 @@ impl Entries {
     }
 }
 
-/// Runs each seed once, with its own ledger. Prints the results for each guarantee, and panics if
-/// any was violated.
-pub(crate) fn sweep(seeds: Sweep, workload: impl AsyncFn(Simulation, Ledger) -> Outcome + Sync) {
-    let totals = Mutex::new(BTreeMap::<&str, Total>::new());
-    seeds.once().run(async |simulation: Simulation| -> Outcome {
-        let seed = simulation.seed();
-        let ledger = Ledger::new();
-        workload(simulation, ledger.clone()).await?;
+impl Summary {
+    /// Runs each seed once, with its own ledger, and prints the results for each guarantee and
+    /// allowance. `plan` is the name of the plan that the seeds run, if there is one.
+    pub(crate) fn sweep(
+        &mut self,
+        plan: Option<&str>,
+        seeds: Sweep,
+        workload: impl AsyncFn(Simulation, Ledger) -> Outcome + Sync,
+    ) {
+        let variable = plan.map(|name| format!("{PLAN_VARIABLE}='{name}' ")).unwrap_or_default();
+        let again = |seed| format!("again: {variable}{}", tier::command_to_repeat(seed));
+        let totals = Mutex::new(Totals::default());
+        let run = async |simulation: Simulation| -> Outcome {
+            let seed = simulation.seed();
+            let ledger = Ledger::new();
+            workload(simulation, ledger.clone()).await?;
+            totals.lock().unwrap().add(seed, &ledger.entries());
+            Ok(())
+        };
+        // The command that `Sweep::run` prints would not select the plan.
+        if plan.is_none() {
+            seeds.once().run(run);
+        } else if let Some(failure) = seeds.once().first_failure(run) {
+            panic!("{failure}{}", again(failure.seed));
+        }
 
-        let entries = ledger.entries();
-        let mut totals = totals.lock().unwrap();
+        let totals = totals.into_inner().unwrap();
+        totals.print();
+        for (guarantee, Total { failed_seeds, .. }) in totals.guarantees {
+            self.checked.insert(guarantee);
+            if let Some(first) = failed_seeds.keys().next() {
+                let seeds = failed_seeds.keys();
+                let again = again(*first);
+                self.violated.push(format!("{guarantee}, with the seeds {seeds:?}\n{again}"));
+            }
+        }
+    }
+
+    pub(crate) fn assert_no_violation(&self) {
+        assert!(self.violated.is_empty(), "violated guarantees:\n{}", self.violated.join("\n"));
+    }
+}
+
+impl Totals {
+    fn add(&mut self, seed: u64, entries: &Entries) {
         for (guarantee, tally) in &entries.guarantees {
-            let total = totals.entry(guarantee).or_default();
+            let total = self.guarantees.entry(guarantee).or_default();
             total.checks += tally.checks;
             if !tally.violations.is_empty() {
                 total.failed_seeds.insert(seed, entries.describe(tally));
             }
         }
-        Ok(())
-    });
-
-    let mut broken = Vec::new();
-    println!("  checks failed seeds");
-    for (guarantee, Total { checks, failed_seeds }) in totals.into_inner().unwrap() {
-        println!("{checks:>8} {:>6}       {guarantee}", failed_seeds.len());
-        for (seed, lines) in failed_seeds.iter().take(MAX_DESCRIBED_SEEDS) {
-            lines.iter().for_each(|line| println!("{:>22}seed {seed}: {line}", ""));
-        }
-        if let Some(first) = failed_seeds.keys().next() {
-            let again = partisan_sim::tier::command_to_repeat(*first);
-            broken.push(format!(
-                "{guarantee}, with the seeds {:?}\nagain: {again}",
-                failed_seeds.keys()
-            ));
+        for (allowance, uses) in &entries.allowances {
+            *self.allowances.entry(allowance).or_default() += uses;
         }
     }
-    assert!(broken.is_empty(), "violated guarantees:\n{}", broken.join("\n"));
+
+    fn print(&self) {
+        if !self.guarantees.is_empty() {
+            println!("  checks failed seeds");
+        }
+        for (guarantee, Total { checks, failed_seeds }) in &self.guarantees {
+            println!("{checks:>8} {:>6}       {guarantee}", failed_seeds.len());
+            for (seed, lines) in failed_seeds.iter().take(MAX_DESCRIBED_SEEDS) {
+                lines.iter().for_each(|line| println!("{:>22}seed {seed}: {line}", ""));
+            }
+        }
+        for (allowance, uses) in &self.allowances {
+            println!("{uses:>8} {:<12} {allowance}", "excused");
+        }
+    }
+}
+
+/// Runs each seed once, with its own ledger. Prints the results for each guarantee, and panics if
+/// any was violated, or if none was checked.
+pub(crate) fn sweep(seeds: Sweep, workload: impl AsyncFn(Simulation, Ledger) -> Outcome + Sync) {
+    let mut summary = Summary::default();
+    summary.sweep(None, seeds, workload);
+    summary.assert_no_violation();
+    assert!(!summary.checked.is_empty(), "the sweep has checked no guarantee");
+}
+
+#[test]
+#[should_panic(expected = "the sweep has checked no guarantee")]
+fn a_sweep_without_any_check_fails() {
+    sweep(Sweep::new(0..1), async |_, ledger| {
+        ledger.allow("everything", 1);
+        Ok(())
+    });
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Async services in virtual time, with one module for each feature.
 //!
 //! `workloads` has the large tests that combine features, and describes their variables.
-//! `ledger`, `memory` and `support` are shared by the tests.
+//! `ledger`, `memory`, `plans` and `support` are shared by the tests.
 
 mod backpressure;
 mod broadcast;
@@ -17,6 +17,7 @@ mod membership;
 mod memory;
 mod on_demand;
 mod overload;
+mod plans;
 mod processes;
 mod restarts;
 mod servers;

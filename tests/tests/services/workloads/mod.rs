@@ -33,7 +33,8 @@
 //!
 //! `production` runs thousands of keys on one slow database, and `wide` runs up to 60 nodes on
 //! links with high latency. See their module docs. All three workloads record their checks with
-//! `ledger`.
+//! `ledger`. `wide`, `production`, `aged` and `gray` each have a table of named plans, which
+//! `PARTISAN_SIM_PLAN` selects from: see the module `plans`.
 //!
 //! `healthy` loads a cluster without faults by each way to send, and checks that what is accepted
 //! arrives. See its module docs.

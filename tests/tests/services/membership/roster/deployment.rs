@@ -44,8 +44,8 @@ struct State {
     servers: BTreeMap<usize, (Instant, BTreeSet<usize>)>,
     /// When each observer began to list each of its nodes.
     listed_at: BTreeMap<(usize, usize), Instant>,
-    /// Who has failed whom, although the two had been connected for [`MAX_DELAY`].
-    false_failures: Vec<(usize, usize)>,
+    /// Who has failed whom although a path connected the two, and for how long it had done so.
+    false_failures: Vec<(usize, usize, Duration)>,
 }
 
 impl Deployment {
@@ -141,14 +141,29 @@ impl Deployment {
                 heard.extend(peers.get(server).into_iter().flatten());
             }
 
-            let wrong = std::mem::take(&mut state.false_failures);
-            ledger.check("no node fails a healthy one", wrong.is_empty(), || format!("{wrong:?}"));
-            let mut wrong =
-                Vec::from_iter(state.paths.apart_for(MAX_DELAY).filter(|it| state.is_stale(*it)));
-            wrong.retain(|pair| self.manager != Manager::Star || !state.may_be_in_backoff(*pair));
-            ledger
-                .check("no node lists one that is gone", wrong.is_empty(), || format!("{wrong:?}"));
+            state.check_failures(ledger);
+            self.check_listed(&state, ledger);
         }
+    }
+
+    /// Checks that no observer lists a node to which it has had no path for [`MAX_DELAY`].
+    fn check_listed(&self, state: &State, ledger: &Ledger) {
+        let apart = state.paths.apart_for(MAX_DELAY);
+        let mut wrong = Vec::from_iter(apart.filter(|pair| state.listed_at.contains_key(pair)));
+        let mut allow = |allowance, is_excused: &dyn Fn((usize, usize)) -> bool| {
+            ledger.allow(allowance, wrong.extract_if(.., |pair| is_excused(*pair)).count());
+        };
+
+        let is_star = self.manager == Manager::Star;
+        // See "Time to notice a departure" in docs/membership.md for the last two.
+        allow("listed: a third node may have brought news", &|pair| !state.is_stale(pair));
+        allow("listed: a new server awaits its clients", &|pair| {
+            is_star && state.may_be_in_backoff(pair)
+        });
+        allow("listed: a server without the roster holds no roll call", &|_| {
+            is_star && !(0..SERVERS).all(&self.has_roster)
+        });
+        ledger.check("no node lists one that is gone", wrong.is_empty(), || format!("{wrong:?}"));
     }
 
     /// The peers of each healthy machine, except those behind a partition.
@@ -227,6 +242,14 @@ impl Deployment {
 }
 
 impl State {
+    /// Checks the failures since the last call. A verdict may still stem from a fault that has just ended.
+    fn check_failures(&mut self, ledger: &Ledger) {
+        let (wrong, excused): (Vec<_>, Vec<_>) =
+            self.false_failures.drain(..).partition(|(.., connected)| *connected >= MAX_DELAY);
+        ledger.allow("failed: the path is less than 30 s old", excused.len());
+        ledger.check("no node fails a healthy one", wrong.is_empty(), || format!("{wrong:?}"));
+    }
+
     /// Whether an observer still lists a node to which it has long had no path. If that node has run in the
     /// meantime, a third one may have brought news of it, and the time counts from there.
     fn is_stale(&self, (observer, subject): (usize, usize)) -> bool {
@@ -271,8 +294,9 @@ impl State {
         self.listed_at.remove(&(observer, number));
         if !self.outside.contains(&observer) {
             self.departures.push((observer, number, how));
-            if how == "failed" && self.paths.connected_for(observer, number) >= MAX_DELAY {
-                self.false_failures.push((observer, number));
+            if how == "failed" && self.paths.is_connected(observer, number) {
+                let connected_for = self.paths.connected_for(observer, number);
+                self.false_failures.push((observer, number, connected_for));
             }
         }
     }

@@ -311,9 +311,12 @@ fn a_second_restart_of_a_server_fails_no_client_that_is_still_in_backoff() {
     });
 }
 
+/// The roll call that follows the departures must fail nobody. The test ends after that, because a chain of this
+/// length later fails healthy nodes anyway: see "Keep a static or custom overlay within ten hops" in
+/// docs/membership.md.
 #[test]
 #[ignore = "long tier"]
-fn two_departures_from_a_long_chain_fail_no_other_node() {
+fn two_departures_from_a_long_chain_fail_no_other_node_within_a_minute() {
     const LEN: usize = 36;
     Sweep::new(0..3).once().run(async |simulation: Simulation| -> Outcome {
         let latency = ms([150, 240, 350][simulation.seed() as usize]);

@@ -20,13 +20,19 @@ pub(super) struct LongFault {
 }
 
 #[derive(Debug)]
-enum Kind {
+pub(super) enum Kind {
     /// All nodes stand still while their clocks run, as under `docker compose pause`.
     Stall,
     /// One machine is suspended, so its monotonic clock stops too.
     Sleep(usize),
     /// These machines are cut off from the others.
     Partition(Vec<usize>),
+}
+
+impl Kind {
+    pub(super) const fn lasting(self, span: Duration) -> LongFault {
+        LongFault { kind: self, span }
+    }
 }
 
 impl LongFault {

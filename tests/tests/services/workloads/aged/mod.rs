@@ -5,31 +5,34 @@
 //! faults that last from 30 s to 25 h: all nodes stall together, one machine sleeps, or a network partition stays.
 //! Five minutes after the overlay is connected again, each replica must equal its owner's state.
 //!
-//! The seed decides the manager, the latency and the faults. One run in four has less than a page of everything,
-//! so that a stuck snapshot cannot hide other defects.
+//! `plan.rs` lists the named plans with their tiers. The long and nightly tiers add random seeds, which decide the
+//! manager, the latency and the faults. One of those in four has less than a page of everything, so that a stuck
+//! snapshot cannot hide other defects.
 //!
 //! ```sh
-//! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..100 \
+//! PARTISAN_SIM_PLAN=all \
 //!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture aged
 //! ```
 
 mod checks;
 mod cluster;
 mod faults;
+mod plan;
 mod population;
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use partisan_sim::draw::{Label, Stream};
-use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::services::Simulation;
 use partisan_sim::tier;
 
 use self::cluster::Cluster;
 use self::faults::LongFault;
-use crate::ledger::{self, Ledger};
-use crate::support::managers::MANAGERS;
-use crate::support::{HOUR, MINUTE, Outcome, count_bytes, ms, pass, range};
+use self::plan::{PLANS, Plan};
+use crate::ledger::Ledger;
+use crate::plans::Workload;
+use crate::support::managers::Manager;
+use crate::support::{HOUR, MINUTE, Outcome, count_bytes, pass};
 
 /// Longer than the directory keeps a tombstone.
 const OLD_AGE: Duration = MINUTE.saturating_mul(11);
@@ -41,29 +44,43 @@ const IDLE_SPAN: Duration = MINUTE.saturating_mul(2);
 const MAX_BYTES: usize = 8 << 20;
 const FLOOD_SPAN: Duration = Duration::from_secs(2);
 
+const GUARANTEES: &[&str] = &[
+    "each cluster name has its holder",
+    "each node has the latest values",
+    "each node lists all members",
+    "each roster lists all nodes",
+    "each subscriber gets a new publication",
+    "followers have heard each change",
+    "no exchange multiplies",
+    "no node lists a departed member",
+    "no warning remains",
+    "the overlay connects again",
+    "traffic returns to idle",
+];
+
 #[test]
 #[ignore = "long tier"]
 fn an_old_large_cluster_catches_up_after_lasting_faults() {
-    let seeds = range("PARTISAN_SIM_SEEDS", 0..tier::pick_with_nightly(1, 8, 200));
-    ledger::sweep(
-        Sweep::new(seeds).deadline(100 * HOUR),
-        async |simulation: Simulation, ledger| {
-            let bytes = count_bytes(simulation.network());
-            tokio::select! {
-                biased;
-                outcome = run(&simulation, &ledger, &bytes) => outcome,
-                () = await_flood(&ledger, &bytes) => Ok(()),
-            }
-        },
-    );
+    let workload = Workload {
+        plans: PLANS,
+        guarantees: GUARANTEES,
+        // Seed 0 draws the first named plan.
+        random_seeds: 1..tier::pick_with_nightly(1, 8, 200),
+        draw: Plan::draw,
+        deadline: 100 * HOUR,
+    };
+    workload.run(async |simulation, ledger, plan| {
+        let bytes = count_bytes(simulation.network());
+        tokio::select! {
+            biased;
+            outcome = run(&simulation, &ledger, plan, &bytes) => outcome,
+            () = await_flood(&ledger, &bytes) => Ok(()),
+        }
+    });
 }
 
-async fn run(simulation: &Simulation, ledger: &Ledger, bytes: &AtomicUsize) -> Outcome {
-    let mut random = Stream::new(simulation.seed(), Label::Bootstrap, 0);
-    let manager = MANAGERS[simulation.seed() as usize % MANAGERS.len()];
-    let size = 4 + random.below(4);
-    let latency = ms([1, 1, 50][random.below(3)]);
-    let is_large = !random.one_in(4);
+async fn run(simulation: &Simulation, ledger: &Ledger, plan: Plan, bytes: &AtomicUsize) -> Outcome {
+    let Plan { manager, size, latency, is_large, faults, mut random } = plan;
     ledger.note(format!("{size} nodes, {manager:?}, {latency:?}, large: {is_large}"));
 
     _ = simulation.network().clone().latency(latency, latency * 5 / 4);
@@ -75,12 +92,14 @@ async fn run(simulation: &Simulation, ledger: &Ledger, bytes: &AtomicUsize) -> O
     let idle = measure_traffic(bytes, IDLE_SPAN).await;
     checks::check_topics(&cluster, ledger).await?;
 
-    for _ in 0..2 {
+    for fault in faults {
         if random.one_in(2) {
             ledger.note(format!("{manager:?}: the usual faults"));
             faults::inject_usual(simulation).await;
         }
-        let fault = LongFault::draw(&mut random, size);
+        // A planned fault takes its draws too, so that it leaves the later choices unchanged.
+        let drawn = LongFault::draw(&mut random, size);
+        let fault = fault.unwrap_or(drawn);
         ledger.note(format!("{manager:?}, large: {is_large}, {fault:?}"));
         fault.run(&cluster, &mut random).await?;
 
@@ -92,8 +111,10 @@ async fn run(simulation: &Simulation, ledger: &Ledger, bytes: &AtomicUsize) -> O
         pass(MAX_CATCH_UP_TIME).await;
         checks::check_directories(&cluster, ledger).await?;
         let traffic = measure_traffic(bytes, IDLE_SPAN).await;
-        // A partial view may have more links than before.
-        ledger.check("traffic returns to idle", traffic <= 2 * idle, || {
+        // Only a partial view may have more links than before.
+        let has_partial_view = matches!(manager, Manager::HyParView | Manager::Scamp);
+        let max_traffic = if has_partial_view { 2 * idle } else { idle + idle / 4 };
+        ledger.check("traffic returns to idle", traffic <= max_traffic, || {
             format!("{traffic} bytes instead of {idle}")
         });
         checks::check_topics(&cluster, ledger).await?;

@@ -3,14 +3,16 @@
 //! Five hosts and a client run with the default settings. Each caller calls each key once a second.
 //! A run prints one row: the failed calls of the healthy callers, the longest time that a key was
 //! away for one of them, the calls that failed after the repair, and what the healthy nodes dialed
-//! and sent. The row "a loss of power" is the yardstick for the others.
+//! and sent. The row of a power loss is the yardstick for the others. `plan.rs` lists the rows as
+//! named plans, with their tiers.
 //!
 //! ```sh
-//! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..10 \
+//! PARTISAN_SIM_PLAN=all \
 //!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture gray::
 //! ```
 
 mod detours;
+mod plan;
 mod service;
 
 use std::ops::Range;
@@ -23,6 +25,7 @@ use tokio::time::{Instant, sleep_until};
 
 use self::service::{CLIENT, Call, HOSTS, Service};
 use crate::ledger::{self, Ledger};
+use crate::plans::Workload;
 use crate::support::{MINUTE, SECOND, ms, name, partial_view, pass, range};
 
 /// The host that has the fault. It does not vote.
@@ -32,7 +35,7 @@ const PEER: usize = 3;
 /// How long a silent link takes to be detected and avoided.
 const DETECTION_TIME: Duration = Duration::from_secs(15);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     PowerLoss,
     Link(LastingFault),
@@ -92,16 +95,23 @@ fn a_healed_partition_causes_no_second_outage() {
     });
 }
 
-/// The seed chooses the row, so thirteen seeds print the whole table.
 #[test]
 #[ignore = "long tier"]
 fn no_lasting_fault_breaks_a_guarantee_or_outlasts_its_repair() {
-    let links = LastingFault::TYPICAL.iter().copied().map(Fault::Link);
-    let hosts = LastingFault::TYPICAL.iter().copied().map(Fault::Host);
-    let faults: Vec<_> = [Fault::PowerLoss].into_iter().chain(links).chain(hosts).collect();
-    let seeds = range("PARTISAN_SIM_SEEDS", 0..tier::pick_with_nightly(1, 4, faults.len() as u64));
-    ledger::sweep(Sweep::new(seeds), async |simulation, ledger| {
-        let fault = faults[simulation.seed() as usize % faults.len()];
+    let workload = Workload {
+        plans: plan::PLANS,
+        guarantees: &[
+            "a call runs at most once, as its outcome says",
+            "a key has one server",
+            "calls succeed 15 s after the repair",
+            "each call ends",
+            "fencing tokens increase",
+        ],
+        random_seeds: 0..0,
+        draw: plan::draw,
+        deadline: 10 * MINUTE,
+    };
+    workload.run(async |simulation, ledger, fault| {
         let report = run(&simulation, &ledger, fault, Config::default()).await;
         let recovered = report.fault.end + DETECTION_TIME;
         report.check_no_failure(&ledger, "calls succeed 15 s after the repair", recovered);

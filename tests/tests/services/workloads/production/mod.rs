@@ -1,7 +1,7 @@
 //! A workload with the shape of a production service: thousands of keys that share a slow database.
 //!
 //! Servers load their state when they start, save it when they stop, set timers and call each
-//! other. The seed determines the size, the database, the behavior of the callers, and whether the
+//! other. A plan states the size, the database, the behavior of the callers, and whether the
 //! service configures a concurrency limit (a *stated limit*). A run passes through a cold start, a
 //! load spike, a join, a drain, a shutdown and an idle period, without injected faults. It checks:
 //!
@@ -11,79 +11,70 @@
 //!   Under the automatic limit it is at least 0.7, from [`DRAIN_TIME`] on.
 //! - Calls succeed again one timeout after the spike.
 //!
-//! Every fifth seed has 10,000 keys, but only with `PARTISAN_TESTS=long`. `uneven` runs the same
-//! service on heterogeneous stores, and `scenes` has one test for each rule.
+//! `plan.rs` lists the named plans with their tiers, and the nightly tier adds two random seeds.
+//! Every fifth random seed has 10,000 keys. `uneven` runs the same service on heterogeneous stores,
+//! and `scenes` has one test for each rule.
 //!
 //! ```sh
-//! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..50 \
+//! PARTISAN_SIM_PLAN=all \
 //!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture of_real_size
 //! ```
 
 mod load;
+mod plan;
 mod scenes;
 mod service;
 mod store;
 mod uneven;
 
-use std::time::Duration;
-
-use partisan_proto::processes::keyed::{KeyedCounts, STOP_TIMEOUT};
-use partisan_sim::services::{Simulation, Sweep};
+use partisan_proto::processes::keyed::KeyedCounts;
+use partisan_sim::services::Simulation;
 use partisan_sim::tier;
 use tokio::join;
 
 use self::load::{Callers, Calls};
+use self::plan::{Limit, PLANS, Plan};
 use self::service::{Request, Service, Shape};
-use self::store::{Draws, LatencyDistribution, Store, hash};
-use crate::ledger::{self, Ledger};
-use crate::support::{SECOND, ms, name, pass, range};
+use self::store::hash;
+use crate::ledger::Ledger;
+use crate::plans::Workload;
+use crate::support::{SECOND, name, pass};
 
 /// The seconds from the start of a spike until the work that was admitted before the automatic
 /// limit has drained: six timeouts.
 const DRAIN_TIME: u32 = 30;
 
-/// The service of one run, and the random choices of its seed.
+const GUARANTEES: &[&str] = &[
+    "audit: all balances are right",
+    "cold start: each key starts once",
+    "cold start: no call fails",
+    "drain: no call fails",
+    "drain: no write is lost",
+    "idleness: no write is lost",
+    "join: no call fails",
+    "join: no write is lost",
+    "shutdown: no call fails",
+    "shutdown: no write is lost",
+    "spike: calls succeed one timeout after it",
+    "spike: the service keeps its goodput",
+    "timers: all fire",
+    "timers: are set",
+];
+
+/// The service of one run, and the rest of its [`Plan`].
 struct Run {
     service: Service,
-    /// Whether the grace covers all final writes of a host, as the manual advises.
     is_grace_sized: bool,
-    has_stated_limit: bool,
+    limit: Limit,
     spike_callers: Callers,
     ledger: Ledger,
 }
 
 impl Run {
-    async fn start(simulation: &Simulation, ledger: Ledger) -> Self {
-        let mut draws = Draws::new(simulation.seed());
-        let mut pick = |choices: &[u64]| draws.pick(choices);
-        let keys = if simulation.seed() % 5 == 4 { 10_000 } else { pick(&[500, 1_000, 3_000]) };
-        let keys = tier::pick(100, keys);
-        // Cap the capacity, because a spike needs enough idle keys to overload the database.
-        let capacity = pick(&[50, 100, 200, 500, 1_000, 5_000]).min(keys / 2);
-        let query = pick(&[20, 20, 40, 100, 200]);
-        let distribution = LatencyDistribution::Uniform(ms(query * pick(&[0, 1, 2]) / 4));
-        let store = Store { distribution, ..Store::pooled(capacity * query / 1_000, ms(query)) };
-        let mut shape = Shape {
-            hosts: pick(&[3, 3, 4, 6]) as usize,
-            latency: ms(pick(&[1, 1, 5, 25])),
-            ..Shape::new(keys, store)
-        };
-        let has_stated_limit = pick(&[0, 1]) == 1;
-        if has_stated_limit {
-            shape = shape.with_stated_limit(1);
-        }
-        let time_for_all = ms(1_000 * keys / capacity);
-        let is_grace_sized = pick(&[0, 1]) == 1;
-        let grace = STOP_TIMEOUT + if is_grace_sized { time_for_all } else { Duration::ZERO };
-        shape.options = shape.options.grace(grace).idle(60 * SECOND + 3 * time_for_all);
-        shape.options = shape.options.restart_for_timers();
-        let spike_callers = Callers {
-            cancel_after: ms(pick(&[2_000, 60_000])),
-            retries: pick(&[0, 0, 1]) as usize,
-            ..Callers::DEFAULT
-        };
+    async fn start(simulation: &Simulation, ledger: Ledger, plan: Plan) -> Self {
+        let Plan { shape, is_grace_sized, limit, spike_callers } = plan;
         let service = Service::start(simulation, shape).await;
-        Self { service, is_grace_sized, has_stated_limit, spike_callers, ledger }
+        Self { service, is_grace_sized, limit, spike_callers, ledger }
     }
 
     fn check_writes(&self, guarantee: &'static str, excused: usize) {
@@ -123,8 +114,10 @@ impl Run {
     async fn spike(&self) {
         let shape = &self.service.shape;
         let capacity = shape.capacity();
-        let (measured, min_share) =
-            if self.has_stated_limit { (0..20, 0.9) } else { (DRAIN_TIME..DRAIN_TIME + 15, 0.7) };
+        let (measured, min_share) = match self.limit {
+            Limit::Stated => (0..20, 0.9),
+            Limit::Automatic => (DRAIN_TIME..DRAIN_TIME + 15, 0.7),
+        };
         let length = measured.end * SECOND;
         let choose = |random| (random % shape.keys, Request::Query(random));
         let spike = self.spike_callers.offer(&self.service, 3 * capacity, choose, pass(length));
@@ -188,16 +181,22 @@ impl Run {
 #[test]
 #[ignore = "long tier"]
 fn a_service_of_real_size_meets_its_guarantees() {
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(1..2, 5..6, 5..8));
-    ledger::sweep(Sweep::new(seeds).deadline(7_200 * SECOND), async |simulation, ledger| {
-        let run = Run::start(&simulation, ledger).await;
+    let workload = Workload {
+        plans: PLANS,
+        guarantees: GUARANTEES,
+        random_seeds: 6..tier::pick_with_nightly(6, 6, 8),
+        draw: Plan::draw,
+        deadline: 7_200 * SECOND,
+    };
+    workload.run(async |simulation, ledger, plan| {
+        let run = Run::start(&simulation, ledger, plan).await;
         let Shape { hosts, keys, stores, latency, .. } = &*run.service.shape;
         println!(
             "seed {}: {hosts} hosts {latency:?} apart, {keys} keys, {stores:?}, sized grace: {}, \
-             stated limit: {}, {:?}",
+             limit: {:?}, {:?}",
             simulation.seed(),
             run.is_grace_sized,
-            run.has_stated_limit,
+            run.limit,
             run.spike_callers,
         );
         run.cold_start().await;

@@ -1,8 +1,8 @@
-//! The service with 10,000 keys on heterogeneous stores, where admission control must do no harm.
+//! The service with up to 10,000 keys on heterogeneous stores, where admission control must do no harm.
 //!
 //! The seed determines one to three stores, pooled or unlimited, with latencies from 1 ms to 10 s.
 //! It also determines the load, a partial outage, and how deeply starts are nested. Each seed runs
-//! twice, first with the automatic limits off and then with the defaults. The test checks:
+//! twice, first with the automatic limits off and then with them on. The test checks:
 //!
 //! - If no pool is used above [`MAX_UTILIZATION`], every call that took under half its timeout
 //!   without the automatic limits succeeds with them.
@@ -13,22 +13,48 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use partisan_proto::processes::keyed::{KeyedCounts, STOP_TIMEOUT};
-use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::services::Simulation;
 use partisan_sim::tier;
 use tokio::join;
 
 use super::load::{Callers, Calls};
 use super::service::{Outage, Request, Service, Shape};
 use super::store::{Draws, LatencyDistribution, Pool, Store, hash};
-use crate::ledger::{self, Ledger};
-use crate::support::{MINUTE, SECOND, ms, name, pass, range};
+use crate::ledger::Ledger;
+use crate::plans::Tier::{Long, Quick};
+use crate::plans::{Named, Workload};
+use crate::support::{MINUTE, SECOND, ms, name, pass};
 
+/// Above this utilization of a pool, the limits may shed calls, so the two runs are not compared.
 const MAX_UTILIZATION: f64 = 0.7;
+/// A comparison below this utilization says little about the limits, so it is counted apart.
+const BUSY_UTILIZATION: f64 = 0.3;
 /// The duration of the traffic that both runs compare. An outage takes the middle third.
 const TRAFFIC_TIME: Duration = Duration::from_secs(90);
 const IDLE: Duration = Duration::from_secs(120);
 
-/// The random choices of a seed.
+const PLANS: &[Named<Plan>] = &[
+    Named::new("200 keys, 10 calls a second", Quick, &[0], |seed| {
+        let plan = Plan::new(seed, 200, None);
+        Plan { rate: plan.rate.min(10), ..plan }
+    }),
+    Named::new("10,000 keys, 60 % of the capacity", Long, &[1], |seed| {
+        Plan::new(seed, 10_000, Some(60))
+    }),
+    Named::new("10,000 keys, overload", Long, &[0], |seed| Plan::new(seed, 10_000, Some(300))),
+];
+
+const GUARANTEES: &[&str] = &[
+    "all accounts start",
+    "busy pools: calls that are quick without limits succeed",
+    "drain: no write is lost",
+    "idle pools: calls that are quick without limits succeed",
+    "idleness: no write is lost",
+    "join: no write is lost",
+    "shutdown: no write is lost",
+];
+
+/// The stores and the load of a run.
 #[derive(Debug)]
 struct Plan {
     shape: Shape,
@@ -40,7 +66,8 @@ struct Plan {
 }
 
 impl Plan {
-    fn draw(seed: u64) -> Self {
+    /// `percent` is the load relative to the capacity. The seed decides all that is not given.
+    fn new(seed: u64, keys: u64, percent: Option<u64>) -> Self {
         let mut draws = Draws::new(seed);
         let stores: Vec<_> =
             (0..draws.pick(&[1, 2, 2, 3])).map(|_| draw_store(&mut draws)).collect();
@@ -52,12 +79,13 @@ impl Plan {
             timeout: (slowest * draws.pick(&[2, 6])).max(5 * SECOND),
             latency: ms(draws.pick(&[1, 1, 5, 25])),
             stores: stores.clone(),
-            ..Shape::new(tier::pick(200, 10_000), stores[0])
+            ..Shape::new(keys, stores[0])
         };
         // A call to a new key also loads that key, and every second one loads a parent.
         let queries_per_call = if shape.depth == 0 { 2 } else { 3 };
-        let percent = draws.pick(&[30, 60, 60, 300]);
-        let max_rate = tier::pick(10, draws.pick(&[50, 150, 300]));
+        let drawn_percent = draws.pick(&[30, 60, 60, 300]);
+        let percent = percent.unwrap_or(drawn_percent);
+        let max_rate = draws.pick(&[50, 150, 300]);
         let rate = (shape.capacity() * percent / 100 / queries_per_call).clamp(1, max_rate);
         let outage = Outage {
             percent: if stores.len() == 1 { draws.pick(&[33, 90]) } else { 100 },
@@ -147,34 +175,53 @@ fn utilization(service: &Service) -> f64 {
 #[test]
 #[ignore = "long tier"]
 fn a_service_of_real_size_on_uneven_stores_is_not_harmed() {
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..1, 0..3));
-    let sweep = || Sweep::new(seeds.clone()).deadline(1_800 * SECOND);
+    let workload = Workload {
+        plans: PLANS,
+        guarantees: GUARANTEES,
+        // The named plans are those of the seeds 0 and 1.
+        random_seeds: 2..tier::pick_with_nightly(2, 2, 3),
+        draw: |seed| Plan::new(seed, 10_000, None),
+        deadline: 1_800 * SECOND,
+    };
+    let describe =
+        |simulation: &Simulation, plan: &Plan| format!("seed {}: {plan:?}", simulation.seed());
     let references = Mutex::new(BTreeMap::new());
 
     // The reference runs, without automatic limits.
-    ledger::sweep(sweep(), async |simulation: Simulation, _| {
-        let mut plan = Plan::draw(simulation.seed());
-        plan.shape.options = plan.shape.options.automatic_limits(false);
-        let service = Service::start(&simulation, plan.shape.clone()).await;
+    let unchecked =
+        Workload { guarantees: &[], random_seeds: workload.random_seeds.clone(), ..workload };
+    unchecked.run(async |simulation, _, plan| {
+        let mut shape = plan.shape.clone();
+        shape.options = shape.options.automatic_limits(false);
+        let service = Service::start(&simulation, shape).await;
         let calls = plan.traffic(&service).await;
-        if utilization(&service) <= MAX_UTILIZATION {
-            references.lock().unwrap().insert(simulation.seed(), calls);
-        }
+        let reference = (calls, utilization(&service));
+        references.lock().unwrap().insert(describe(&simulation, &plan), reference);
         service.close();
         Ok(())
     });
 
-    ledger::sweep(sweep(), async |simulation: Simulation, ledger| {
-        let plan = Plan::draw(simulation.seed());
-        println!("seed {}: {plan:?}", simulation.seed());
+    workload.run(async |simulation, ledger, plan| {
+        let description = describe(&simulation, &plan);
         let service = Service::start(&simulation, plan.shape.clone()).await;
         let calls = plan.traffic(&service).await;
-        if let Some(reference) = references.lock().unwrap().remove(&simulation.seed()) {
-            let quick = calls.quick_in(&reference, plan.shape.timeout / 2);
-            ledger.check_ok("calls that are quick without limits succeed", quick.check());
+        {
+            let (reference, utilization) = &references.lock().unwrap()[&description];
+            println!("{description}, utilization {utilization:.2}");
+            compare(&ledger, calls.quick_in(reference, plan.shape.timeout / 2), *utilization);
         }
         plan.stop_servers(&service, &ledger).await;
         service.close();
         Ok(())
     });
+}
+
+/// Checks the calls that were quick in the reference run, which had this `utilization`.
+fn compare(ledger: &Ledger, quick: Calls, utilization: f64) {
+    let guarantee = match utilization {
+        ..BUSY_UTILIZATION => "idle pools: calls that are quick without limits succeed",
+        ..=MAX_UTILIZATION => "busy pools: calls that are quick without limits succeed",
+        _ => return ledger.allow("no comparison, because a pool is overloaded", 1),
+    };
+    ledger.check_ok(guarantee, quick.check());
 }

@@ -43,10 +43,9 @@ pub(super) struct Member {
 }
 
 impl Cluster {
-    pub(super) fn new(simulation: &Simulation, ledger: Ledger) -> Self {
-        let plan = Plan::draw(simulation.seed());
+    pub(super) fn new(simulation: &Simulation, ledger: Ledger, plan: Plan) -> Self {
         _ = simulation.network().clone().latency(plan.latency * 9 / 10, plan.latency);
-        let history = Arc::new(Mutex::new(History::new(ledger.clone())));
+        let history = Arc::new(Mutex::new(History::new(ledger.clone(), &plan)));
         Self { plan, ledger, history, members: Arc::default() }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use partisan_tokio::{KeyedError, ProcessId, TopicEvent};
 
+use super::plan::Plan;
 use crate::ledger::Ledger;
 
 /// How long a publication or a change of presence may take to reach a node.
@@ -20,7 +21,11 @@ const MAX_EXCESS: Duration = Duration::from_secs(5);
 /// Nodes are given by their numbers, and times count from the start of the run.
 pub(super) struct History {
     ledger: Ledger,
+    /// See [`Plan::lacks_sessions`].
+    lacks_sessions: bool,
     outage_at: Option<Duration>,
+    /// When each graceful shutdown or leave has begun.
+    shutdowns: Vec<Duration>,
     publications: Vec<Publication>,
     subscriptions: Vec<Subscription>,
     participants: BTreeMap<ProcessId, Participant>,
@@ -53,10 +58,12 @@ struct Participant {
 }
 
 impl History {
-    pub(super) fn new(ledger: Ledger) -> Self {
+    pub(super) fn new(ledger: Ledger, plan: &Plan) -> Self {
         Self {
             ledger,
+            lacks_sessions: plan.lacks_sessions(),
             outage_at: None,
+            shutdowns: Vec::new(),
             publications: Vec::new(),
             subscriptions: Vec::new(),
             participants: BTreeMap::new(),
@@ -64,8 +71,13 @@ impl History {
         }
     }
 
-    /// The node begins to shut down, or dies.
-    pub(super) fn on_departure(&mut self, node: usize) {
+    /// The node begins a graceful shutdown or a leave.
+    pub(super) fn on_shutdown(&mut self, node: usize) {
+        self.shutdowns.push(self.ledger.now());
+        self.on_departure(node);
+    }
+
+    fn on_departure(&mut self, node: usize) {
         let now = self.ledger.now();
         for subscription in self.subscriptions.iter_mut().filter(|it| it.node == node) {
             subscription.until.get_or_insert(now);
@@ -93,6 +105,9 @@ impl History {
         let now = self.ledger.now();
         if self.overlaps_outage(began, now) {
             return;
+        }
+        if reply == &Err(KeyedError::Timeout) && self.is_at_session_limit(began, now) {
+            return self.ledger.allow("few sessions: a call times out at a shutdown", 1);
         }
         let guarantee = match self.outage_at {
             Some(_) => "keys: fail over in time",
@@ -126,10 +141,16 @@ impl History {
     pub(super) fn on_topic_event(&mut self, index: usize, event: &TopicEvent<usize>) {
         let now = self.ledger.now();
         let is_excused = self.overlaps_outage(now, now);
+        let is_at_session_limit = self.is_at_session_limit(now, now);
         let subscription = &mut self.subscriptions[index];
         if subscription.until.is_some() {
             return;
         }
+        let lasts =
+            matches!(event, TopicEvent::Message(_) | TopicEvent::Gap | TopicEvent::Missed(_));
+        self.ledger.check("topics: a subscription lasts", lasts, || {
+            format!("{subscription} gets {event:?}")
+        });
         let (guarantee, holds) = match *event {
             TopicEvent::Message(message) => {
                 let publisher = self.publications[message].node;
@@ -138,11 +159,15 @@ impl History {
                 subscription.received.insert(message);
                 ("topics: once and in order", is_in_order)
             }
+            TopicEvent::Missed(_) if is_at_session_limit => {
+                subscription.notified_at = Some(now);
+                return self.ledger.allow("few sessions: `Missed` at a shutdown", 1);
+            }
             TopicEvent::Gap | TopicEvent::Missed(_) => {
                 subscription.notified_at = Some(now);
                 ("topics: `Gap` and `Missed` only during an outage", is_excused)
             }
-            _ => ("topics: a subscription lasts", false),
+            _ => return,
         };
         self.ledger.check(guarantee, holds, || format!("{subscription} gets {event:?}"));
     }
@@ -203,20 +228,27 @@ impl History {
                 let is_owed = *topic == subscription.topic
                     && subscription.since < *at
                     && deadline <= subscription.until.unwrap_or(end);
+                let is_received = subscription.received.contains(&message);
                 let guarantee = match subscription.notified_at >= Some(*at) {
                     _ if !is_owed => continue,
                     false => "topics: no loss goes unreported",
                     true if self.overlaps_outage(*at, deadline) => continue,
+                    true if !is_received && self.is_at_session_limit(*at, deadline) => {
+                        self.ledger.allow("few sessions: a reported loss at a shutdown", 1);
+                        continue;
+                    }
                     true => "topics: nothing is lost outside an outage",
                 };
-                self.ledger.check_at(
-                    *at,
-                    guarantee,
-                    subscription.received.contains(&message),
-                    || format!("{subscription} lacks message {message} of n{node}"),
-                );
+                self.ledger.check_at(*at, guarantee, is_received, || {
+                    format!("{subscription} lacks message {message} of n{node}")
+                });
             }
         }
+    }
+
+    /// Whether the manual's weaker promise applies at some time between `from` and `to`.
+    fn is_at_session_limit(&self, from: Duration, to: Duration) -> bool {
+        self.lacks_sessions && self.shutdowns.iter().any(|at| *at <= to && from < *at + MAX_DELAY)
     }
 
     fn overlaps_outage(&self, from: Duration, to: Duration) -> bool {

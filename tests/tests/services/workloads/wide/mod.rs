@@ -1,7 +1,7 @@
 //! A workload for wide clusters: dozens of nodes, partial views and links with high latency.
 //!
-//! All nodes call keys, publish, subscribe and announce their presence. The seed determines the
-//! overlay, 20 to 60 nodes, a one-way latency of up to 150 ms, and sometimes a small
+//! All nodes call keys, publish, subscribe and announce their presence. A plan states the
+//! overlay, up to 60 nodes, a one-way latency of up to 150 ms, and sometimes a small
 //! `max_sessions`. A run passes through subscriptions, joins, graceful restarts and a scale-in in
 //! random order, with quiet periods in which sessions on demand close. Then a fifth of the nodes
 //! die at once. The test checks:
@@ -12,12 +12,17 @@
 //!   read of a ready node is not empty.
 //! - A node respects `max_sessions`, and a publisher does not keep reopening its sessions.
 //!
+//! With a small `max_sessions` at 100 ms or more, the manual promises less (`Plan::lacks_sessions`).
+//! For 10 s after a graceful shutdown begins, a call may then time out, and a publication may be lost
+//! if its subscribers get `Missed`. The test counts these cases.
+//!
 //! The test prints how often each guarantee was checked, and its first violation after each event.
-//! Every fifth seed has the maximum size. `PARTISAN_SIM_NODES=10..11` sets the size and keeps the
-//! rest of the plan. In the quick tier, five nodes only join and subscribe.
+//! `plan.rs` lists the named plans with their tiers, and the nightly tier adds 16 random seeds. A
+//! random seed has 20 to 60 nodes, and every fifth has 60. `PARTISAN_SIM_NODES=10..11` sets its size
+//! and keeps the rest of its plan.
 //!
 //! ```sh
-//! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..50 \
+//! PARTISAN_SIM_PLAN='star, 60 nodes, 50 ms' \
 //!   cargo test --profile sim -p partisan-tests --test services -- --nocapture a_wide_cluster
 //! ```
 
@@ -26,7 +31,6 @@ mod history;
 mod plan;
 
 use std::cell::RefCell;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,22 +38,42 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::repeat;
 use partisan_sim::draw::{Label, Stream};
-use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::services::Simulation;
 use partisan_sim::tier;
 use tokio::join;
 
 use self::cluster::{Cluster, Member, NEWS, TEAMS};
 use self::history::{MAX_DELAY, MAX_RECOVERY};
-use self::plan::{VOTERS, pick};
-use crate::ledger;
-use crate::support::{MINUTE, SECOND, name, pass, range};
+use self::plan::{PLANS, Plan, VOTERS, pick};
+use crate::plans::Workload;
+use crate::support::{MINUTE, SECOND, name, pass};
 
 /// The time between two operations of the whole cluster.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The interval between the publications of a burst, so that a burst outlasts a dial.
 const BURST_INTERVAL: Duration = Duration::from_millis(50);
-/// Two small clusters under HyParView, one of them with a small `max_sessions`.
-const LIGHT_SEEDS: Range<u64> = 20..22;
+
+const GUARANTEES: &[&str] = &[
+    "keys: fail over in time",
+    "keys: no call fails without a fault",
+    "nodes: `retire` succeeds",
+    "nodes: come into service",
+    "nodes: no program fails",
+    "presence: a read succeeds",
+    "presence: lists each live node",
+    "presence: lists no dead node",
+    "presence: lists no departed node",
+    "presence: the first read is not empty",
+    "sessions: a publisher does not thrash",
+    "sessions: at most `max_sessions`",
+    "topics: `Gap` and `Missed` only during an outage",
+    "topics: `publish` succeeds",
+    "topics: `subscribe` succeeds",
+    "topics: a subscription lasts",
+    "topics: no loss goes unreported",
+    "topics: nothing is lost outside an outage",
+    "topics: once and in order",
+];
 
 struct Run {
     simulation: Simulation,
@@ -75,7 +99,7 @@ struct CachedKey {
 impl Run {
     async fn play(&self) {
         self.form().await;
-        if tier::pick(false, true) {
+        if self.cluster.plan.has_changes {
             self.change_gracefully().await;
             self.outage().await;
         } else {
@@ -138,7 +162,7 @@ impl Run {
         for number in numbers {
             self.cluster.withdraw(number).await;
             self.note(format!("n{number} restarts"));
-            self.cluster.history().on_departure(number);
+            self.cluster.history().on_shutdown(number);
             self.simulation.stop(name(number).id()).await;
             self.simulation.restart(name(number).id());
             self.cluster.await_service(number).await;
@@ -164,7 +188,7 @@ impl Run {
     /// Retires a node or shuts it down for good, at random.
     async fn depart(&self, number: usize) {
         let Some(node) = self.cluster.withdraw(number).await else { return };
-        self.cluster.history().on_departure(number);
+        self.cluster.history().on_shutdown(number);
         if self.below(2) == 0 {
             self.note(format!("n{number} retires"));
             let retire = async { Ok(node.retire().await?) };
@@ -311,10 +335,16 @@ async fn repeat_during(
 
 #[test]
 fn a_wide_cluster_meets_its_guarantees() {
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..1, LIGHT_SEEDS));
-    ledger::sweep(Sweep::new(seeds).deadline(120 * MINUTE), async |simulation, ledger| {
+    let workload = Workload {
+        plans: PLANS,
+        guarantees: GUARANTEES,
+        random_seeds: 0..tier::pick_with_nightly(0, 0, 16),
+        draw: Plan::draw,
+        deadline: 120 * MINUTE,
+    };
+    workload.run(async |simulation, ledger, plan| {
         let seed = simulation.seed();
-        let cluster = Cluster::new(&simulation, ledger);
+        let cluster = Cluster::new(&simulation, ledger, plan);
         println!("seed {seed}: {:?}", cluster.plan);
         let random = RefCell::new(Stream::new(seed, Label::Work, 0));
         let run = Run { simulation, cluster: cluster.clone(), random };

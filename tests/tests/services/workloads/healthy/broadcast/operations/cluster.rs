@@ -258,8 +258,10 @@ impl Cluster {
             self.record().pending_calls += 1;
             let outcome = node.broadcast_bytes(kind.handler(), Bytes::new(), payload).await;
             self.record().pending_calls -= 1;
-            if let Err(error) = outcome {
-                return self.ledger.check("no send fails", has_ended(), || error.to_string());
+            self.ledger
+                .check("no send fails", outcome.is_ok() || has_ended(), || format!("{outcome:?}"));
+            if outcome.is_err() {
+                return;
             }
 
             self.record().sent[number].is_accepted = true;

@@ -8,22 +8,64 @@ mod cluster;
 mod scenario;
 
 use std::ops::Range;
+use std::time::Duration;
 
-use partisan_sim::services::Sweep;
+use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 
 use self::scenario::Operation::{Crash, Join, Restart};
 use self::scenario::Scenario;
-use crate::ledger;
-use crate::support::{MINUTE, SECOND, range};
+use crate::ledger::{self, Ledger};
+use crate::plans::Tier::{Long, Quick};
+use crate::plans::{Named, Workload};
+use crate::support::{HOUR, MINUTE, Outcome, SECOND};
 use crate::workloads::healthy::plan::{Overlay, Way};
+
+const DEADLINE: Duration = HOUR;
+
+/// The seeds of the long tier's plans draw rare combinations.
+const PLANS: &[Named<Scenario>] = &[
+    Named::new("up to 4 nodes, small caches", Quick, SMALL_SEEDS, Scenario::draw_small),
+    Named::new("a node joins far ahead of a paced one", Long, &[622], Scenario::draw),
+    Named::new("a node is warned while it waits for history", Long, &[50_757], Scenario::draw),
+    Named::new("a paced link becomes the only one of a sender", Long, &[51_190], Scenario::draw),
+    Named::new("a node shuts down while it serves history", Long, &[51_366], Scenario::draw),
+    Named::new("a lagging neighbor gets what a node has given up", Long, &[51_949], Scenario::draw),
+    Named::new(
+        "history and live messages come from two neighbors",
+        Long,
+        &[52_719],
+        Scenario::draw,
+    ),
+];
+const SMALL_SEEDS: &[u64] = &[0, 1, 2, 3, 622, 50_757, 51_190, 51_366, 51_949, 52_719];
+
+const GUARANTEES: &[&str] = &[
+    "a connected node gets all live messages",
+    "a graceful shutdown hands all messages over",
+    "a healthy subscriber has no pause above 10 s",
+    "a loss is reported",
+    "a rare sender's other handler has no delay above 2 s",
+    "a returning node gets what its neighbors cache",
+    "messages spread after their sender has gone",
+    "no send fails",
+    "no sender hangs",
+    "nodes start and join",
+    "nothing arrives twice",
+];
 
 #[test]
 #[ignore = "long tier"]
 fn broadcasts_arrive_during_operations() {
     if Way::Broadcast.is_selected() {
-        let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..4, 0..30, 0..1_000));
-        sweep(seeds, Scenario::draw);
+        let workload = Workload {
+            plans: PLANS,
+            guarantees: GUARANTEES,
+            random_seeds: 0..tier::pick_with_nightly(0, 30, 1_000),
+            draw: Scenario::draw,
+            deadline: DEADLINE,
+        };
+        workload.run(play);
     }
 }
 
@@ -128,21 +170,6 @@ fn a_paced_node_loses_nothing_when_hyparview_replaces_its_neighbors() {
     });
 }
 
-/// These seeds of the long tier draw rare combinations.
-#[test]
-#[ignore = "long tier"]
-fn broadcasts_arrive_during_overlapping_operations() {
-    let seeds = [
-        622,    // A node joins far ahead of a paced one.
-        50_757, // A node is warned while it waits for history.
-        51_190, // A paced link becomes a sender's only one.
-        51_366, // A node shuts down while it serves history.
-        51_949, // A lagging neighbor gets what a node has given up.
-        52_719, // History and live messages come from different neighbors.
-    ];
-    seeds.into_iter().for_each(|seed| sweep(seed..seed + 1, Scenario::draw));
-}
-
 /// A first burst takes the shared tree, although its sender already has a tree of its own.
 #[test]
 #[ignore = "long tier"]
@@ -172,13 +199,16 @@ fn first_burst() -> Scenario {
 }
 
 fn sweep(seeds: Range<u64>, draw: impl Fn(u64) -> Scenario + Sync) {
-    ledger::sweep(Sweep::new(seeds).deadline(60 * MINUTE), async |simulation, ledger| {
+    ledger::sweep(Sweep::new(seeds).deadline(DEADLINE), async |simulation, ledger| {
         let scenario = draw(simulation.seed());
-        ledger.note(format!("{scenario:?}"));
-
-        let record = cluster::play(&simulation, &scenario, &ledger).await;
-        let outcome = record.map(|record| checks::check(&scenario, &record, &ledger));
-        ledger.check_ok("nodes start and join", outcome.map_err(|error| error.to_string()));
-        Ok(())
+        play(simulation, ledger, scenario).await
     });
+}
+
+async fn play(simulation: Simulation, ledger: Ledger, scenario: Scenario) -> Outcome {
+    ledger.note(format!("{scenario:?}"));
+    let record = cluster::play(&simulation, &scenario, &ledger).await;
+    let outcome = record.map(|record| checks::check(&scenario, &record, &ledger));
+    ledger.check_ok("nodes start and join", outcome.map_err(|error| error.to_string()));
+    Ok(())
 }

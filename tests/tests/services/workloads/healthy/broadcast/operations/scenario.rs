@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use partisan_sim::draw::{Label, Stream};
-use partisan_sim::tier;
 use partisan_tokio::Config;
 
 use crate::support::{SECOND, ms};
@@ -68,12 +67,21 @@ impl Default for Scenario {
 
 impl Scenario {
     pub(super) fn draw(seed: u64) -> Self {
+        Self::draw_up_to(seed, 7, 1)
+    }
+
+    /// A cheap scenario, with few nodes and small caches.
+    pub(super) fn draw_small(seed: u64) -> Self {
+        Self::draw_up_to(seed, 4, 16)
+    }
+
+    fn draw_up_to(seed: u64, max_nodes: usize, min_shrink: usize) -> Self {
         let random = &mut Stream::new(seed, Label::Work, u64::MAX);
-        let nodes = 3 + random.below(tier::pick(2, 5));
+        let nodes = 3 + random.below(max_nodes - 2);
         let first = random.below(nodes);
         let senders = Vec::from_iter((0..pick(random, &[1, 1, 2])).map(|it| (first + it) % nodes));
         let slow_subscriber = random.one_in(3).then(|| random.below(nodes));
-        let shrink = tier::pick(16, pick(random, &[1, 4, 8, 8, 8, 16]));
+        let shrink = pick(random, &[1, 4, 8, 8, 8, 16]).max(min_shrink);
 
         // A paced load fills a cache within seconds. Only the links bound the volume of a plain loop.
         let is_paced = !random.one_in(5);
