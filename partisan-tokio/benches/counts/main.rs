@@ -19,6 +19,7 @@ mod callgrind;
 mod clock;
 #[path = "../calls/devices.rs"]
 mod devices;
+mod endpoints;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod operations;

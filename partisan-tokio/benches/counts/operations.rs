@@ -17,25 +17,27 @@ use tokio::sync::{Mutex, Notify};
 
 use crate::callgrind::start_counting;
 use crate::devices::{ByHand, Request, Typed};
+use crate::endpoints;
 use crate::harness::{TIMEOUT, await_peers};
-use crate::servers::{AsyncEcho, Echo};
+use crate::servers::{AsyncEcho, Echo, Repeater};
 use crate::shop::{Checkout, Order};
 
 /// How often a round repeats its operation. A multiple of [`CALLERS`].
 pub(crate) const REPETITIONS: usize = 2_048;
-const CALLERS: usize = 64;
+pub(crate) const CALLERS: usize = 64;
 const TOPICS: usize = 1_000;
 const BROADCAST_RECEIVERS: usize = 4;
 const STREAM_WRITE: usize = 4 << 10;
-const MESSAGE: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
-const NUMBER: u64 = 1_000_000;
+pub(crate) const MESSAGE: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+pub(crate) const NUMBER: u64 = 1_000_000;
 
-pub(crate) const OPERATIONS: [(&str, Prepare); 14] = [
+pub(crate) const OPERATIONS: [(&str, Prepare); 18] = [
     ("message", || message().boxed_local()),
     ("call-gen-server", || gen_server_call().boxed_local()),
     ("call-async-server", || async_call(1, CALLERS).boxed_local()),
     ("call-enum", || enum_call().boxed_local()),
     ("call-typed", || typed_call().boxed_local()),
+    ("call-from-handler", || call_from_handler().boxed_local()),
     ("call-remote", || async_call(2, CALLERS).boxed_local()),
     ("call-remote-alone", || async_call(2, 1).boxed_local()),
     ("call-remote-order", || order_call().boxed_local()),
@@ -45,6 +47,9 @@ pub(crate) const OPERATIONS: [(&str, Prepare); 14] = [
     ("publication", || publication().boxed_local()),
     ("broadcast", || broadcast().boxed_local()),
     ("stream", || stream().boxed_local()),
+    ("process", || process().boxed_local()),
+    ("endpoint-message", || async { endpoints::message() }.boxed_local()),
+    ("endpoint-call", || async { endpoints::call() }.boxed_local()),
 ];
 
 thread_local! {
@@ -63,7 +68,7 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    fn new<F>(arrivals: usize, send_all: impl Fn() -> F + 'static) -> Self
+    pub(crate) fn new<F>(arrivals: usize, send_all: impl Fn() -> F + 'static) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -146,6 +151,23 @@ async fn typed_call() -> Round {
     let server = async_server(1, Typed::default()).await;
     Round::of_calls(CALLERS, move |_| async move {
         server.client().heartbeat(80).await.expect("a reply");
+    })
+}
+
+/// Each caller is an `AsyncServer`, whose handler calls the same server through its context.
+async fn call_from_handler() -> Round {
+    let node = &cluster(1).await[0];
+    let echo = node.start_server(Echo).await.expect("the node runs");
+    let mut callers = Vec::new();
+    for _ in 0..CALLERS {
+        let caller = Repeater(echo.reference().clone());
+        callers.push(node.start_async_server(caller).await.expect("the node runs"));
+    }
+    let callers = leak(callers);
+    Round::new(1, move || async move {
+        for caller in callers {
+            caller.cast(&(REPETITIONS / CALLERS)).await;
+        }
     })
 }
 
@@ -239,6 +261,20 @@ async fn stream() -> Round {
     })
 }
 
+/// One operation is a process that starts and ends at once.
+async fn process() -> Round {
+    let node = &cluster(1).await[0];
+    Round::new(1, move || async move {
+        for _ in 0..CALLERS {
+            tokio::spawn(async move {
+                for _ in 0..REPETITIONS / CALLERS {
+                    node.spawn(|_| async { on_arrivals(1) }).await.expect("the node runs");
+                }
+            });
+        }
+    })
+}
+
 /// Starts a server on the first node, and returns a handle to it on the last node.
 async fn async_server<S: AsyncServer>(nodes: usize, server: S) -> &'static ServerHandle<S> {
     let cluster = cluster(nodes).await;
@@ -260,7 +296,7 @@ fn on_message(message: &str) {
     on_arrivals(1);
 }
 
-fn on_arrivals(count: usize) {
+pub(crate) fn on_arrivals(count: usize) {
     OUTSTANDING.set(OUTSTANDING.get() - count);
     if OUTSTANDING.get() == 0 {
         ROUND_ENDED.notify_one();

@@ -1,7 +1,10 @@
-//! Servers that echo a number.
+//! Servers that echo a number, and one that calls them.
 
-use partisan_tokio::behaviour::{ActorContext, CallResult, Caller, GenServer, Next};
+use partisan_tokio::behaviour::{ActorContext, CallResult, Caller, GenServer, Next, ServerRef};
 use partisan_tokio::prelude::*;
+
+use crate::harness::TIMEOUT;
+use crate::operations::{NUMBER, on_arrivals};
 
 #[derive(Debug)]
 pub(crate) struct Echo;
@@ -11,6 +14,10 @@ pub(crate) struct AsyncEcho {
     /// Whether each handler is suspended once, as for a query to a database.
     pub(crate) is_awaiting: bool,
 }
+
+/// Calls its server as often as a cast says.
+#[derive(Debug)]
+pub(crate) struct Repeater(pub(crate) ServerRef<Echo>);
 
 impl Protocol for Echo {
     type Call = u64;
@@ -47,5 +54,24 @@ impl AsyncServer for AsyncEcho {
             tokio::task::yield_now().await;
         }
         number
+    }
+}
+
+impl Protocol for Repeater {
+    type Call = Never;
+    type Reply = Never;
+    type Cast = usize;
+}
+
+impl AsyncServer for Repeater {
+    async fn handle_call(&mut self, call: Never, _: &AsyncContext) -> Never {
+        call
+    }
+
+    async fn handle_cast(&mut self, calls: usize, cx: &AsyncContext) {
+        for _ in 0..calls {
+            cx.call(&self.0, &NUMBER, Some(TIMEOUT)).await.expect("a reply");
+            on_arrivals(1);
+        }
     }
 }
