@@ -10,7 +10,7 @@ use core::future::poll_fn;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicBool, fence};
 use core::task::{Poll, Waker};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 
@@ -50,13 +50,20 @@ pub(super) struct SharedState {
     /// The deadline of the call that is being handled.
     deadline: Option<Instant>,
     /// Actions that the engine performs as soon as the handler yields or returns.
-    acts: Vec<Act>,
+    acts: Acts,
     /// The signals that the handler waits for, by number.
-    awaited: OrderedMap<u64, Arc<Slot<Signal>>>,
+    awaited: OrderedMap<u64, Arc<Operation>>,
     end: Option<ExitReason>,
 }
 
-type Act = Box<dyn FnOnce(&mut ActorContext<'_>) + Send>;
+type Act = Box<dyn FnOnce(&mut ActorContext<'_>, &AsyncContext) + Send>;
+
+/// A queue of actions. The first is stored inline, because most polls of a handler queue only one.
+#[derive(Default)]
+struct Acts {
+    first: Option<Act>,
+    later: Vec<Act>,
+}
 
 /// The waker that handlers are polled with. It forwards wakes to the driver, and stays valid across
 /// steps of the server, as the contract of `Future` requires.
@@ -69,21 +76,39 @@ pub(super) struct WakeFlag {
 /// A one-shot value, and the waker of the future that awaits it.
 struct Slot<T>(Mutex<(Option<T>, Option<Waker>)>);
 
-/// A drop guard that cancels a call, timer or monitor if its future is dropped early.
+/// A call, timer or monitor that a handler awaits.
+struct Operation {
+    /// Set once the operation has started.
+    number: OnceLock<u64>,
+    signal: Slot<Signal>,
+}
+
+/// A drop guard that cancels an operation if its future is dropped early.
 struct CancelGuard<'a> {
     cx: &'a AsyncContext,
-    slot: Arc<Slot<Signal>>,
-    /// The number of the operation, once it has started.
-    number: Arc<Mutex<Option<u64>>>,
-    cancel: fn(&mut ActorContext<'_>, u64),
+    operation: Arc<Operation>,
+    /// `None` once the signal has arrived.
+    cancel: Option<fn(&mut ActorContext<'_>, u64)>,
 }
 
 impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
-        let Some(number) = *lock(&self.number) else { return };
+        let Some((cancel, &number)) = self.cancel.zip(self.operation.number.get()) else { return };
         if self.cx.state().awaited.remove(&number).is_some() {
-            let cancel = self.cancel;
             self.cx.act(move |cx| cancel(cx, number));
+        }
+    }
+}
+
+impl Acts {
+    const fn is_empty(&self) -> bool {
+        self.first.is_none()
+    }
+
+    fn push(&mut self, act: Act) {
+        match self.first {
+            None => self.first = Some(act),
+            Some(_) => self.later.push(act),
         }
     }
 }
@@ -122,8 +147,8 @@ impl Wake for WakeFlag {
 }
 
 impl<T> Slot<T> {
-    fn new() -> Arc<Self> {
-        Arc::new(Self(Mutex::new((None, None))))
+    const fn new() -> Self {
+        Self(Mutex::new((None, None)))
     }
 
     fn fill(&self, value: T) {
@@ -137,7 +162,9 @@ impl<T> Slot<T> {
         poll_fn(|task| {
             let mut slot = lock(&self.0);
             let (value, waker) = &mut *slot;
-            *waker = Some(task.waker().clone());
+            if value.is_none() && !waker.as_ref().is_some_and(|it| it.will_wake(task.waker())) {
+                *waker = Some(task.waker().clone());
+            }
             value.take().map_or(Poll::Pending, Poll::Ready)
         })
         .await
@@ -255,11 +282,9 @@ impl AsyncContext {
 
     /// Sets the named timer, or cancels it if `due` is `None`.
     fn change_timer(&self, name: &str, due: Option<Due>) {
-        let shared = Arc::downgrade(&self.shared);
         let name = String::from(name);
-        self.act(move |cx| {
-            let Some(shared) = shared.upgrade() else { return };
-            let mut state = lock(&shared.state);
+        self.queue(move |cx, this| {
+            let mut state = this.state();
             let timers = state.timers.get_or_insert_default();
             match due {
                 Some(due) => timers.set(cx, name, due),
@@ -291,6 +316,11 @@ impl AsyncContext {
     /// Queues an action that runs with the [`ActorContext`] as soon as the handler yields or
     /// returns. Actions run in FIFO order.
     pub fn act(&self, act: impl FnOnce(&mut ActorContext<'_>) + Send + 'static) {
+        self.queue(move |cx, _| act(cx));
+    }
+
+    /// Like [`AsyncContext::act`], for an action that needs this context. A clone in the action would be a cycle.
+    fn queue(&self, act: impl FnOnce(&mut ActorContext<'_>, &Self) + Send + 'static) {
         self.state_for_change().acts.push(Box::new(act));
         self.waker().wake_by_ref();
     }
@@ -300,7 +330,7 @@ impl AsyncContext {
         &self,
         act: impl FnOnce(&mut ActorContext<'_>) -> T + Send + 'static,
     ) -> T {
-        let result = Slot::new();
+        let result = Arc::new(Slot::new());
         let slot = Arc::clone(&result);
         self.act(move |cx| slot.fill(act(cx)));
         result.value().await
@@ -313,19 +343,22 @@ impl AsyncContext {
         begin: impl FnOnce(&mut ActorContext<'_>) -> u64 + Send + 'static,
         cancel: fn(&mut ActorContext<'_>, u64),
     ) -> Signal {
-        let guard = CancelGuard { cx: self, slot: Slot::new(), number: Arc::default(), cancel };
-        let shared = Arc::downgrade(&self.shared);
-        let slot = Arc::clone(&guard.slot);
-        let number = Arc::downgrade(&guard.number);
-        self.act(move |cx| {
+        let operation = Arc::new(Operation { number: OnceLock::new(), signal: Slot::new() });
+        let started = Arc::downgrade(&operation);
+        let mut guard = CancelGuard { cx: self, operation, cancel: Some(cancel) };
+        self.queue(move |cx, this| {
             // Do not start the operation if its future was already dropped.
-            if let Some((number, shared)) = number.upgrade().zip(shared.upgrade()) {
-                let begun = begin(cx);
-                lock(&shared.state).awaited.insert(begun, slot);
-                *lock(&number) = Some(begun);
+            if let Some(operation) = started.upgrade() {
+                let number = begin(cx);
+                let mut state = this.state();
+                _ = operation.number.set(number);
+                state.awaited.insert(number, operation);
             }
         });
-        guard.slot.value().await
+
+        let signal = guard.operation.signal.value().await;
+        guard.cancel = None;
+        signal
     }
 
     /// Calls a server and waits for its reply. If this future is dropped early, the call is
@@ -413,17 +446,18 @@ impl AsyncContext {
         if !self.is_dirty() {
             return false;
         }
-        let acts = core::mem::take(&mut self.state().acts);
-        let any = !acts.is_empty();
-        acts.into_iter().for_each(|act| act(cx));
-        any
+        let Acts { first, later } = core::mem::take(&mut self.state().acts);
+        let Some(first) = first else { return false };
+        first(cx, self);
+        later.into_iter().for_each(|act| act(cx, self));
+        true
     }
 
     /// Delivers a signal to the future that awaits it. Returns the signal if there is none.
     pub(super) fn deliver_signal(&self, signal: Signal) -> Option<Signal> {
-        let slot = signal.number().and_then(|number| self.state().awaited.remove(&number));
-        let Some(slot) = slot else { return Some(signal) };
-        slot.fill(signal);
+        let operation = signal.number().and_then(|number| self.state().awaited.remove(&number));
+        let Some(operation) = operation else { return Some(signal) };
+        operation.signal.fill(signal);
         None
     }
 
