@@ -268,7 +268,7 @@ impl EventLoop {
             // last four branches cannot starve, because every turn also drains their queues.
             tokio::select! {
                 biased;
-                _ = self.processes.reap(), if self.processes.has_tasks() => {}
+                () = self.processes.reap(), if self.processes.has_tasks() => {}
                 Some(ended) = self.tasks.join_next(), if !self.tasks.is_empty() => {
                     report_panic(ended);
                 }

@@ -612,7 +612,7 @@ impl Process {
     }
 
     async fn time_left(&self, command: Command) -> Option<Duration> {
-        match self.operations().ask(|reply| Operation::Command(command, reply)).await {
+        match self.operations().ask(|reply| Operation::Command(Box::new(command), reply)).await {
             Ok(Ok(Answer::TimeLeft(left))) => left,
             _ => None,
         }

@@ -1,7 +1,5 @@
 //! The call handling that runs in the event loop: ordered calls, timeouts and blocked frames.
 
-use std::mem;
-
 use partisan_proto::driver::call::{CallRoute, Calls, Deadline};
 use partisan_proto::driver::fast_path::is_of_call;
 use partisan_proto::interface::{Call, ProcessAct};
@@ -81,8 +79,11 @@ impl EventLoop {
 
     /// Cleans up the calls of exited processes and closed connections.
     pub(crate) fn end_calls(&mut self) {
+        if self.ended.is_empty() {
+            return;
+        }
         let adapter = || CallAdapter::new(&self.driver);
-        for ended in mem::take(&mut self.ended) {
+        for ended in self.ended.drain(..) {
             match ended {
                 Ended::Process(process, reason) => {
                     self.driver.spans.forget(process);

@@ -28,12 +28,13 @@ use crate::types::send_gate::SendGate;
 /// The bytes that each operation is charged in addition to its payload.
 const OPERATION_BYTES: usize = 256;
 
-/// An operation that a process performs or requests.
+/// An operation that a process performs or requests. Large contents are boxed, because each operation is moved
+/// several times.
 #[derive(Debug)]
 pub(crate) enum Operation {
     Act(Serial, Box<ProcessAct>),
     /// A command that must keep its order among the other operations.
-    Command(Command, oneshot::Sender<Result<Answer, CommandError>>),
+    Command(Box<Command>, oneshot::Sender<Result<Answer, CommandError>>),
     /// A cast, or a message of this actor, for a node without a session.
     Cast(Box<(host::Sender, partisan_proto::Send)>, oneshot::Sender<CastOutcome>),
     Spawn(Box<Spawn>),

@@ -88,9 +88,10 @@ impl Processes {
         (task.supervisor == receiver && !self.entries.contains_key(&child.serial)).then_some(task)
     }
 
-    /// Waits for a process's task to finish, and removes it.
-    pub(crate) async fn reap(&mut self) -> bool {
-        self.tasks.join_next().await.is_some()
+    /// Waits for a process's task to finish, and removes all that have finished.
+    pub(crate) async fn reap(&mut self) {
+        self.tasks.join_next().await;
+        while self.tasks.try_join_next().is_some() {}
     }
 
     pub(crate) fn has_tasks(&self) -> bool {
@@ -153,7 +154,7 @@ impl EventLoop {
             Operation::Command(command, reply) => {
                 let ticket = self.ticket();
                 self.processes.pending.insert(ticket, reply);
-                self.feed(Event::Command { ticket, command });
+                self.feed(Event::Command { ticket, command: *command });
             }
             Operation::Cast(cast, reply) => {
                 let (sender, send) = *cast;
