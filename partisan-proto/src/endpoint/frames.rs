@@ -60,6 +60,9 @@ impl Endpoint {
 
             let max_frame = self.node.config().connections.max_frame;
             match connection.decode(max_frame, self.encryptor.as_ref()) {
+                Ok(Some(frame)) if self.interposition.interposers.is_empty() => {
+                    connection.arrived.push_back(frame);
+                }
                 Ok(Some(frame)) => self.interpose(id, Side::Receiving, frame),
                 Ok(None) => {
                     // No complete frame is buffered, so request more bytes.

@@ -188,7 +188,7 @@ use crate::interface::{
 };
 use crate::membership::Manager;
 use crate::messaging::interposition::Side;
-use crate::node::process_host::{HostEvent, ProcessHost};
+use crate::node::process_host::ProcessHost;
 use crate::node::readiness::Readiness;
 use crate::node::{Node, NodeOptions};
 use crate::processes::host::Catch;
@@ -565,11 +565,16 @@ impl Endpoint {
     /// Performs the actions of the node and the events of the host, until none is left.
     fn run_to_completion(&mut self) {
         loop {
-            let mut actions = mem::take(&mut self.out.actions);
-            actions.drain(..).for_each(|action| self.perform(action));
-            self.out.actions = actions;
-            let next = self.feedback.pop_front().map(HostEvent::Node);
-            match next.or_else(|| self.host.poll(self.now, &self.node)) {
+            if !self.out.actions.is_empty() {
+                let mut actions = mem::take(&mut self.out.actions);
+                actions.drain(..).for_each(|action| self.perform(action));
+                self.out.actions = actions;
+            }
+            if let Some(event) = self.feedback.pop_front() {
+                self.host.handle(&mut self.node, self.now, event, &mut self.out);
+                continue;
+            }
+            match self.host.poll(self.now, &self.node) {
                 Some(event) => self.on_host_event(event),
                 None => {
                     self.report_subscribers();

@@ -148,11 +148,15 @@ impl OptionalComponents {
 
     /// Preserves FIFO order: moves newly sent frames that would overtake queued calls out of the
     /// actions, and queues them [behind](Calls::follow) those calls.
+    #[inline]
     pub(super) fn keep_order(&mut self, cx: &mut Context<'_>, connections: &mut Connections) {
-        let Self { processes, calls, .. } = self;
-        if calls.table.blocked_routes().next().is_none() {
-            return;
+        if self.calls.table.blocked_routes().next().is_some() {
+            self.queue_behind_calls(cx, connections);
         }
+    }
+
+    fn queue_behind_calls(&mut self, cx: &mut Context<'_>, connections: &mut Connections) {
+        let Self { processes, calls, .. } = self;
         for action in cx.actions.split_off(calls.ordered.min(cx.actions.len())) {
             let Action::Send { connection, frame } = action else {
                 cx.act(action);

@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 
 use super::life::Spawner;
-use super::mailboxes::Key;
+use super::mailbox_map::Key;
 use super::{HOST_TICKET, ProcessHost};
 use crate::interface::declaration::publisher_of;
 use crate::interface::{Broadcast, Command, Event, ProcessAct, Send, Signal, SpawnOptions};
@@ -141,10 +141,12 @@ impl ProcessHost {
         work(&mut dispatcher);
         let Some(entry) = self.processes.get_mut(&process) else { return };
         let deadline = entry.runner.output().wake_at();
-        if let Some(at) = core::mem::replace(&mut entry.deadline, deadline) {
-            self.deadlines.remove(&(at, process));
+        if deadline != entry.deadline {
+            if let Some(at) = core::mem::replace(&mut entry.deadline, deadline) {
+                self.deadlines.remove(&(at, process));
+            }
+            self.deadlines.extend(deadline.map(|at| (at, process)));
         }
-        self.deadlines.extend(deadline.map(|at| (at, process)));
         if !was_idle {
             self.schedule(process);
         }

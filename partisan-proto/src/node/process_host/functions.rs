@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use super::ProcessHost;
 use super::life::Spawner;
-use super::mailboxes::{Entry, Key};
+use super::mailbox_map::Key;
+use super::mailboxes::Entry;
 use crate::interface::{Event, ProcessAct, Request, Servant};
 use crate::node::Node;
 use crate::node::built_in::{self, RemoteSpawn, Served, SpawnRequest, Tags};
@@ -136,7 +137,8 @@ impl ProcessHost {
     /// Notifies each server process of its requests that are no longer pending.
     pub(super) fn notify_ended_requests(&mut self, node: &mut Node) {
         let Some(parts) = node.optional.get_mut() else { return };
-        for ended in parts.calls.table.take_ended() {
+        let Some(requests) = parts.calls.table.ended_requests() else { return };
+        for ended in requests.drain(..) {
             self.mailboxes.queued.iter_mut().for_each(|queued| _ = queued.remove(&ended.request));
             if let Some(process) = self.processes.get_mut(&ended.server) {
                 process.runner.callers.on_end(&ended);

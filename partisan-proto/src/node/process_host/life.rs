@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use core::task::{Context, Waker};
 
 use super::effects::Awaited;
-use super::mailboxes::Key;
+use super::mailbox_map::Key;
 use super::{HostEvent, Process, ProcessHost, State, next_serial};
 use crate::interface::declaration::Declaration;
 use crate::interface::{Command, Event, ProcessAct, Signal, SpawnOptions};

@@ -4,6 +4,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use super::mailbox_map::{Key, MailboxMap};
 use super::{Head, HostEvent, HostOptions, ProcessHost};
 use crate::interface::{Delivery, Receivers, Signal};
 use crate::node::Node;
@@ -12,14 +13,14 @@ use crate::processes::mailbox::{
     Admission, Arrival, FlowControl, INBOX_GRACE, Load, Revoked, Sender,
 };
 use crate::processes::{Actor, Addressee, Input, Offer};
-use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::ordered::OrderedSet;
 use crate::types::{HandlerId, Instant, ProcessId, ProcessName, ReplyTo, Serial};
 use crate::wire::Destination;
 
 #[derive(Debug)]
 pub(super) struct Mailboxes {
     pub(super) directory: Directory<Key>,
-    pub(super) all: OrderedMap<Key, Mailbox>,
+    pub(super) all: MailboxMap,
     last_named: u64,
     pub(super) flow: FlowControl,
     /// The blocked effects that are ready for a retry.
@@ -30,13 +31,6 @@ pub(super) struct Mailboxes {
     pub(super) grace_until: Option<Instant>,
     /// The open requests that no process has dequeued. `None` without `refuse_queued_at_shutdown`.
     pub(super) queued: Option<OrderedSet<ReplyTo>>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Key {
-    Inbox,
-    Named(u64),
-    Process(Serial),
 }
 
 #[derive(Debug)]
@@ -59,6 +53,17 @@ pub(super) enum Entry {
     Message(Delivery),
     /// A request or a signal.
     Other(Input),
+}
+
+/// What became of an entry that was added to a mailbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Added {
+    /// The inbox is full, and was not opened within the grace period.
+    Dropped,
+    /// The mailbox was empty.
+    First,
+    LaterSignal,
+    LaterMessage,
 }
 
 /// The receivers that currently exist. The node acknowledges only messages for them.
@@ -92,8 +97,8 @@ impl ProcessHost {
                 key
             }
         };
-        let new = || Mailbox::new(destination.clone(), Admission::new(limit));
-        mailboxes.all.entry(key).or_insert_with(new).admission.open();
+        let new = Mailbox::new(destination.clone(), Admission::new(limit));
+        mailboxes.all.get_or_insert(key, new).admission.open();
         if let Some(name) = destination.as_name() {
             self.on_registered(Addressee::receiver(name));
         }
@@ -119,8 +124,7 @@ impl ProcessHost {
 
     /// The destinations of the inbox and of the mailboxes of [`ProcessHost::open`].
     pub fn opened(&self) -> impl Iterator<Item = &Destination> {
-        let of_application = self.mailboxes.all.range(..Key::Process(Serial(0)));
-        of_application.map(|(_, mailbox)| &mailbox.destination)
+        self.mailboxes.all.of_application().map(|(_, mailbox)| &mailbox.destination)
     }
 
     /// Whether a mailbox of [`ProcessHost::open`] has this name. The node does not know these
@@ -152,7 +156,7 @@ impl ProcessHost {
         destination: &Destination,
     ) -> Option<(&mut Admission, &mut FlowControl)> {
         let key = self.mailboxes.find(destination)?;
-        Some((&mut self.mailboxes.all.get_mut(&key)?.admission, &mut self.mailboxes.flow))
+        Some((&mut self.mailboxes.all.get_mut(key)?.admission, &mut self.mailboxes.flow))
     }
 
     /// The flow control of the node, for the driver's own subscriptions to broadcasts.
@@ -176,7 +180,8 @@ impl ProcessHost {
         };
 
         let Mailboxes { all, flow, .. } = &mut self.mailboxes;
-        let admission = &mut all.get_mut(&key)?.admission;
+        let mailbox = all.get_mut(key)?;
+        let admission = &mut mailbox.admission;
         if matches!(key, Key::Process(_)) {
             self.counters.delivered += 1;
             self.counters.overflowed += u64::from(!admission.has_room());
@@ -189,7 +194,8 @@ impl ProcessHost {
             admission.admits(Arrival::Indirect(destination), sender, flow);
         }
 
-        self.put(key, Entry::Message(delivery));
+        let added = mailbox.add(Entry::Message(delivery), flow);
+        self.on_added(key, added);
         None
     }
 
@@ -204,7 +210,7 @@ impl ProcessHost {
 
     /// Tells a subscribed process that it has missed broadcasts.
     pub(super) fn report_missed(&mut self, key: Key, handler: HandlerId, count: u64) {
-        let Some(mailbox) = self.mailboxes.all.get_mut(&key) else { return };
+        let Some(mailbox) = self.mailboxes.all.get_mut(key) else { return };
         let trailing = mailbox.entries.iter_mut().rev().map_while(|entry| match entry {
             Entry::Other(Input::Signal(signal)) => Some(signal),
             _ => None,
@@ -216,15 +222,19 @@ impl ProcessHost {
 
     /// Returns `false` if the mailbox is full.
     pub(super) fn put_if_room(&mut self, key: Key, entry: Entry) -> bool {
-        let has_room = self.mailboxes.all.get_mut(&key).is_none_or(|mailbox| match &entry {
+        let Mailboxes { all, flow, .. } = &mut self.mailboxes;
+        let Some(mailbox) = all.get_mut(key) else { return true };
+        let has_room = match &entry {
             Entry::Other(Input::Request { payload, .. }) => {
                 mailbox.admission.admits_request(payload)
             }
             _ => mailbox.admission.has_room(),
-        });
-        match has_room {
-            true => self.put(key, entry),
-            false => self.counters.overflowed += 1,
+        };
+        if has_room {
+            let added = mailbox.add(entry, flow);
+            self.on_added(key, added);
+        } else {
+            self.counters.overflowed += 1;
         }
         has_room
     }
@@ -232,25 +242,25 @@ impl ProcessHost {
     /// Adds an entry to a mailbox, and wakes its receiver if necessary.
     pub(super) fn put(&mut self, key: Key, entry: Entry) {
         let Mailboxes { all, flow, .. } = &mut self.mailboxes;
-        let Some(mailbox) = all.get_mut(&key) else { return };
-        let bytes = entry.bytes();
-        // `add` rejects a message if the inbox is full and was not opened within the grace period.
-        if bytes.is_some_and(|bytes| !mailbox.admission.add(bytes, flow)) {
-            self.counters.unopened += 1;
-            return;
+        if let Some(added) = all.get_mut(key).map(|mailbox| mailbox.add(entry, flow)) {
+            self.on_added(key, added);
         }
-        mailbox.entries.push_back(entry);
-        let is_first = mailbox.entries.len() == 1;
-        // A message behind other entries cannot make the receiver runnable.
-        if is_first || bytes.is_none() {
-            self.on_entry(key, is_first);
+    }
+
+    #[inline]
+    fn on_added(&mut self, key: Key, added: Added) {
+        match added {
+            Added::Dropped => self.counters.unopened += 1,
+            Added::First | Added::LaterSignal => self.on_entry(key, added == Added::First),
+            // A message behind other entries cannot make the receiver runnable.
+            Added::LaterMessage => {}
         }
     }
 
     /// Puts [`Offer::ROOM`] at the front of a process's mailbox, because the queue may be long.
     pub(super) fn notify_capacity(&mut self, process: Serial) {
         let key = Key::Process(process);
-        if let Some(mailbox) = self.mailboxes.all.get_mut(&key) {
+        if let Some(mailbox) = self.mailboxes.all.get_mut(key) {
             if let Some(signal) = mailbox.signals.push_front(Offer::ROOM) {
                 mailbox.entries.push_front(signal.into());
             }
@@ -262,7 +272,6 @@ impl ProcessHost {
     /// Wakes the receiver of a mailbox that has new entries: schedules its actor, or emits
     /// [`HostEvent::Readable`].
     pub(super) fn on_entry(&mut self, key: Key, is_first: bool) {
-        let Some(mailbox) = self.mailboxes.get(key) else { return };
         match key {
             Key::Process(process)
                 if self.processes.get(&process).is_some_and(|one| !one.is_attached()) =>
@@ -270,7 +279,8 @@ impl ProcessHost {
                 self.schedule(process);
             }
             _ if is_first => {
-                self.events.push_back(HostEvent::Readable(mailbox.destination.clone()));
+                let destination = self.mailboxes.get(key).map(|it| it.destination.clone());
+                self.events.extend(destination.map(HostEvent::Readable));
             }
             _ => {}
         }
@@ -280,10 +290,14 @@ impl ProcessHost {
 impl Mailboxes {
     pub(super) fn new(now: Instant, node: &Node, options: &HostOptions) -> Self {
         let has_inbox = !options.returns_unclaimed;
-        let inbox = || Mailbox::new(Destination::Inbox, Admission::inbox(options.mailbox));
+        let mut all = MailboxMap::default();
+        if has_inbox {
+            let inbox = Mailbox::new(Destination::Inbox, Admission::inbox(options.mailbox));
+            all.get_or_insert(Key::Inbox, inbox);
+        }
         Self {
             directory: Directory::new(node.own_process().birth),
-            all: has_inbox.then(|| (Key::Inbox, inbox())).into_iter().collect(),
+            all,
             last_named: 0,
             flow: FlowControl::new(options.overflow_bytes),
             woken: VecDeque::new(),
@@ -302,7 +316,8 @@ impl Mailboxes {
     ) -> Result<(), NameRefused> {
         let key = Key::Process(process.serial);
         self.directory.add(process.serial, key, name, supervisor)?;
-        self.all.insert(key, Mailbox::new(Destination::of(&process.into()), Admission::new(limit)));
+        let mailbox = Mailbox::new(Destination::of(&process.into()), Admission::new(limit));
+        self.all.get_or_insert(key, mailbox);
         Ok(())
     }
 
@@ -312,7 +327,7 @@ impl Mailboxes {
     }
 
     fn remove(&mut self, key: Key) {
-        if let Some(mut mailbox) = self.all.remove(&key) {
+        if let Some(mut mailbox) = self.all.remove(key) {
             mailbox.admission.close(&mut self.flow);
             self.woken_offerers.append(&mut mailbox.offerers);
             self.woken.extend(mailbox.senders.drain(..));
@@ -323,9 +338,10 @@ impl Mailboxes {
         self.directory.update(name, node.whereis(name).map(|process| process.serial));
     }
 
+    #[inline]
     pub(super) fn find(&self, destination: &Destination) -> Option<Key> {
         match destination {
-            Destination::Inbox => self.all.contains_key(&Key::Inbox).then_some(Key::Inbox),
+            Destination::Inbox => self.all.get(Key::Inbox).map(|_| Key::Inbox),
             _ => self.directory.find(destination).copied(),
         }
     }
@@ -335,8 +351,9 @@ impl Mailboxes {
         self.find(destination).filter(|key| !matches!(key, Key::Process(_)))
     }
 
+    #[inline]
     pub(super) fn get(&self, key: Key) -> Option<&Mailbox> {
-        self.all.get(&key)
+        self.all.get(key)
     }
 
     /// Removes the first entry of a mailbox.
@@ -359,7 +376,7 @@ impl Mailboxes {
         key: Key,
         take: impl FnOnce(&mut Mailbox) -> Option<Entry>,
     ) -> Option<Entry> {
-        let mailbox = self.all.get_mut(&key)?;
+        let mailbox = self.all.get_mut(key)?;
         let entry = take(mailbox)?;
         if let Some(bytes) = entry.bytes() {
             mailbox.admission.remove(bytes, &mut self.flow);
@@ -367,6 +384,10 @@ impl Mailboxes {
         if !mailbox.offerers.is_empty() && mailbox.admission.has_room() {
             self.woken_offerers.append(&mut mailbox.offerers);
         }
+        if mailbox.senders.is_empty() {
+            return Some(entry);
+        }
+
         // Wake all senders once the mailbox is empty. A single woken sender may have exited, and
         // the others would then wait forever.
         if mailbox.admission.load().messages == 0 {
@@ -383,7 +404,7 @@ impl Mailboxes {
         let Offer { to, from, channel, payload, wake } = offer;
         let key = Key::Process(to);
         // If the receiver has exited, drop the message, because the sender has nothing to wait for.
-        let Some(mailbox) = self.all.get_mut(&key) else { return true };
+        let Some(mailbox) = self.all.get_mut(key) else { return true };
         if !mailbox.admission.has_room() {
             if let Some(new) = wake {
                 // Register the process once, and purge those that have exited.
@@ -399,7 +420,7 @@ impl Mailboxes {
     }
 
     pub(super) fn wait_for_room(&mut self, key: Key, head: Head) {
-        let Some(Mailbox { senders, .. }) = self.all.get_mut(&key) else { return };
+        let Some(Mailbox { senders, .. }) = self.all.get_mut(key) else { return };
         if senders.len() == senders.capacity() {
             senders.retain(|(sender, _)| self.directory.contains(*sender));
             // Double the capacity, so that this scan for exited senders stays rare.
@@ -410,7 +431,7 @@ impl Mailboxes {
 
     /// Removes the queued signals of a monitor, call or timer that the process has canceled.
     pub(super) fn revoke(&mut self, process: Serial, number: u64) {
-        let Some(mailbox) = self.all.get_mut(&Key::Process(process)) else { return };
+        let Some(mailbox) = self.all.get_mut(Key::Process(process)) else { return };
         mailbox.signals.revoke(number);
         if mailbox.has_signal_entries() {
             mailbox.revoked.revoke(number, &mut mailbox.entries, Entry::as_signal);
@@ -419,17 +440,19 @@ impl Mailboxes {
 
     /// Returns the receivers for one event of the node. If the inbox is reported as accepting, it
     /// stays so until [`Mailboxes::on_actions_performed`].
+    #[inline]
     pub(super) fn receivers(&mut self, options: &HostOptions) -> impl Receivers + use<'_> {
         let has_all_names = options.returns_unclaimed;
-        let inbox = self.all.get_mut(&Key::Inbox);
+        let inbox = self.all.get_mut(Key::Inbox);
         let has_inbox = inbox.map_or(has_all_names, |inbox| inbox.admission.promise());
         let queued = self.queued.as_ref();
         LiveReceivers { directory: &self.directory, has_inbox, has_all_names, queued }
     }
 
+    #[inline]
     pub(super) fn on_actions_performed(&mut self, now: Instant) {
         let is_grace_over = self.grace_until.take_if(|until| *until <= now).is_some();
-        let Some(inbox) = self.all.get_mut(&Key::Inbox) else { return };
+        let Some(inbox) = self.all.get_mut(Key::Inbox) else { return };
         inbox.admission.on_promises_kept(&mut self.flow);
         // If the application has not opened the inbox in time, senders stop waiting for it.
         if is_grace_over {
@@ -450,6 +473,18 @@ impl Mailbox {
             senders: VecDeque::new(),
             offerers: Vec::new(),
         }
+    }
+
+    #[inline]
+    fn add(&mut self, entry: Entry, flow: &mut FlowControl) -> Added {
+        let added = match entry.bytes() {
+            Some(bytes) if !self.admission.add(bytes, flow) => return Added::Dropped,
+            _ if self.entries.is_empty() => Added::First,
+            Some(_) => Added::LaterMessage,
+            None => Added::LaterSignal,
+        };
+        self.entries.push_back(entry);
+        added
     }
 
     /// Whether the actor accepts one of the entries now.

@@ -39,6 +39,7 @@
 mod effects;
 mod functions;
 mod life;
+mod mailbox_map;
 mod mailboxes;
 mod overview;
 mod startup;
@@ -55,7 +56,8 @@ use core::task::{Context, Waker};
 
 use self::effects::Awaited;
 use self::functions::Functions;
-use self::mailboxes::{Key, Mailboxes};
+use self::mailbox_map::Key;
+use self::mailboxes::Mailboxes;
 use self::startup::Startup;
 use super::Node;
 use super::built_in::RemoteSpawn;
@@ -545,7 +547,9 @@ impl ProcessHost {
 
     fn after_step(&mut self, process: Serial) {
         self.on_requests_taken(process);
-        self.effects.extend(self.effect_buffer.drain(..).map(|effect| (process, effect)));
+        for effect in self.effect_buffer.drain(..) {
+            self.effects.push_back((process, effect));
+        }
         self.schedule(process);
     }
 
@@ -558,7 +562,7 @@ impl ProcessHost {
         entry.is_ready = match entry.state {
             State::Starting => true,
             State::Running => {
-                let mailbox = self.mailboxes.all.get_mut(&Key::Process(process));
+                let mailbox = self.mailboxes.all.get_mut(Key::Process(process));
                 mailbox.is_some_and(|mailbox| mailbox.has_input_for(&entry.runner))
             }
             State::Spawning | State::Held(_) | State::Attached => false,

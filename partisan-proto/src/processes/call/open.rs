@@ -110,6 +110,12 @@ impl<C> OpenCalls<C> {
         }
     }
 
+    /// Whether there is no call. Moves the recent calls to the ordered indexes.
+    pub(super) fn is_empty(&mut self) -> bool {
+        self.index_recent();
+        self.ordered.is_empty()
+    }
+
     /// The calls for which `wanted` is true.
     pub(super) fn filter(&mut self, wanted: impl Fn(&OpenCall<C>) -> bool) -> Vec<ReplyTo> {
         self.index_recent();
@@ -154,10 +160,15 @@ impl<C> OpenCalls<C> {
     /// The first [`Deadline::At`], and its call.
     pub(super) fn first_deadline(&mut self) -> Option<(Instant, ReplyTo)> {
         self.index_recent();
-        match self.by_deadline.range((Deadline::At(Instant::ZERO), MIN_ADDRESS)..).next()? {
-            (Deadline::At(at), address) => Some((*at, *address)),
-            (Deadline::After(_), _) => None,
-        }
+        // The search is needed only while some deadlines have not been started.
+        let first = match self.by_deadline.first()? {
+            (Deadline::After(_), _) => {
+                self.by_deadline.range((Deadline::At(Instant::ZERO), MIN_ADDRESS)..).next()?
+            }
+            first => first,
+        };
+        let (Deadline::At(at), address) = first else { return None };
+        Some((*at, *address))
     }
 
     /// Hashes all calls, without their callers.

@@ -262,6 +262,10 @@ impl<D: CallDriver> Calls<D> {
     pub fn on_process_ended(&mut self, process: Serial, reason: &ExitReason) {
         let Instance { node, incarnation: birth } = self.0.instance();
         let mut table = self.0.table();
+        if table.open.is_empty() {
+            return table.forget_server(process);
+        }
+
         let made = table.open.made_by(ProcessId { node, birth, serial: process });
         let made = made.filter(|(_, caller)| D::ends_with_process(caller));
         let made: Vec<RequestId> = made.map(|(address, _)| address.request).collect();

@@ -212,6 +212,9 @@ impl<C> CallTable<C> {
     /// out then. Each [`Deadline::After`](super::Deadline::After) counts from `now`.
     pub fn next_deadline(&mut self, now: Instant) -> Option<(Instant, ReplyTo)> {
         self.open.start_deadlines(now);
+        if self.backlog.pacers.is_empty() {
+            return self.open.first_deadline();
+        }
 
         // The deadline of a probe competes with those of the calls.
         let probes = self
@@ -273,13 +276,14 @@ impl<C> CallTable<C> {
         }
     }
 
-    /// Takes the requests to local processes that have ended since this method was last called.
-    pub(crate) fn take_ended(&mut self) -> impl Iterator<Item = EndedRequest> {
+    /// The requests to local processes that have ended since the host last emptied this list.
+    #[inline]
+    pub(crate) fn ended_requests(&mut self) -> Option<&mut Vec<EndedRequest>> {
         if !matches!(self.queues, Queues::InHost(_)) {
             self.queues = Queues::InHost(Vec::new());
         }
-        let Queues::InHost(ended) = &mut self.queues else { return None.into_iter().flatten() };
-        Some(ended.drain(..)).into_iter().flatten()
+        let Queues::InHost(ended) = &mut self.queues else { return None };
+        (!ended.is_empty()).then_some(ended)
     }
 
     /// Takes the flag that says that queued frames can be sent although no connection has drained.

@@ -153,6 +153,7 @@ impl<M: Clone> Directory<M> {
 
     /// The name or alias whose owner may change when the node handles this event.
     #[must_use]
+    #[inline]
     pub fn changed_by(&self, event: &Event) -> Option<ProcessName> {
         match event {
             Event::Command { command: Command::Register { name, .. }, .. }

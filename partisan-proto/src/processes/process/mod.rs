@@ -323,8 +323,9 @@ impl Processes {
         serial: Serial,
         reason: ExitReason,
     ) {
-        let mut ending = alloc::collections::VecDeque::from([(serial, reason)]);
-        while let Some((serial, reason)) = ending.pop_front() {
+        let mut first = Some((serial, reason));
+        let mut ending = alloc::collections::VecDeque::new();
+        while let Some((serial, reason)) = first.take().or_else(|| ending.pop_front()) {
             if reason == ExitReason::Shutdown {
                 self.spare_parent(cx, transport, serial);
             }

@@ -28,6 +28,12 @@ pub(super) struct Process {
     pub(super) is_helper: bool,
 }
 
+impl Process {
+    fn is_library_server(&self) -> bool {
+        self.names.iter().any(|name| is_service(name.as_str()))
+    }
+}
+
 impl Registry {
     pub(super) fn new(birth: Incarnation) -> Self {
         Self { birth, running: OrderedMap::new(), names: OrderedMap::new() }
@@ -47,12 +53,11 @@ impl Registry {
     /// Whether a process is a library server or one of its helpers. These have their own limits, so
     /// their monitors and timers do not compete with those of the application.
     pub(super) fn is_of_library(&self, serial: Serial) -> bool {
-        self.is_helper(serial) || self.is_library_server(serial)
+        self.running.get(&serial).is_some_and(|it| it.is_helper || it.is_library_server())
     }
 
     pub(super) fn is_library_server(&self, serial: Serial) -> bool {
-        let has_name = |process: &Process| process.names.iter().any(|own| is_service(own.as_str()));
-        self.running.get(&serial).is_some_and(has_name)
+        self.running.get(&serial).is_some_and(Process::is_library_server)
     }
 
     pub(super) fn is_helper(&self, serial: Serial) -> bool {

@@ -94,7 +94,7 @@ impl<K, V> OrderedMap<K, V> {
     }
 
     pub fn first_key_value(&self) -> Option<(&K, &V)> {
-        self.iter().next()
+        self.chunks.first()?.first().map(|(key, value)| (key, value))
     }
 
     pub fn pop_first(&mut self) -> Option<(K, V)> {
@@ -237,6 +237,10 @@ impl<K: Ord, V> OrderedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        if self.len == 0 {
+            return Err(Position { chunk: 0, entry: 0 });
+        }
+
         let begins_before = |chunk: &Vec<(K, V)>| match chunk.first() {
             Some((first, _)) => first.borrow() <= key,
             None => true,
@@ -341,10 +345,15 @@ impl<K: Ord, V> OrderedMap<K, V> {
     }
 
     /// The entries with a key in `range`. A range that ends before it begins has none.
+    #[inline]
     pub fn range<Q: Ord + ?Sized>(&self, range: impl RangeBounds<Q>) -> Iter<'_, K, V>
     where
         K: Borrow<Q>,
     {
+        // The exit of each process searches a dozen maps, most of which are empty.
+        if self.len == 0 {
+            return Iter { front: [].iter(), chunks: [].iter(), back: [].iter() };
+        }
         let (start, end) = self.range_positions(range.start_bound(), range.end_bound());
         self.between(start, end)
     }

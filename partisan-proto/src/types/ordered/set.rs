@@ -32,7 +32,7 @@ impl<K> OrderedSet<K> {
     }
 
     pub fn first(&self) -> Option<&K> {
-        self.iter().next()
+        self.0.first_key_value().map(|(key, ())| key)
     }
 
     pub fn pop_first(&mut self) -> Option<K> {
