@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use super::queue::SendQueue;
 use super::tls::{Encryptor, Session};
 use crate::connections::QueueLimits;
-use crate::interface::TlsBinding;
+use crate::interface::{Share, TlsBinding};
 use crate::processes::mailbox::Patience;
 use crate::types::{Address, CloseReason, Duration, Instant, NodeId, TlsError};
 use crate::wire::{self, Decoded, FEATURE_TLS, Frame, Frames, Hello, MIN_FRAME_LIMIT, Role};
@@ -205,6 +205,11 @@ impl Connection {
     /// Whether there may be bytes to write. Unlike [`Connection::front`], this starts no batch.
     pub(super) fn has_output(&self) -> bool {
         !self.queue.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.has_output())
+    }
+
+    /// Whether the send queue has capacity for monitors, links and exit signals.
+    pub(super) fn has_signal_room(&self) -> bool {
+        self.queue.gauge.has_signal_room() && !self.queue.shares.is_full(Share::Signals)
     }
 
     /// The bytes to write next. Empty if there are none.

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::Endpoint;
-use crate::interface::{Event, Share};
+use crate::interface::Event;
 use crate::messaging::interposition::{Fate, Interposers, Kind, Passage, Passing, Side};
 use crate::processes::mailbox::{Arrival, Sender};
 use crate::types::ordered::OrderedMap;
@@ -228,26 +228,30 @@ impl Endpoint {
             return self.fail(id, reason);
         }
 
+        let is_writing = connection.is_writing;
         self.report_congestion(id);
-        self.request_write(id);
+        if !is_writing {
+            self.request_write(id);
+        }
     }
 
     /// Notifies the node and the processes if the congestion state of a send queue has changed.
+    #[inline]
     pub(super) fn report_congestion(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if let Some(room) = connection.queue.shares.report() {
             self.feedback.push_back(Event::Room { connection: id, room });
         }
-        self.update_signal_backpressure(id);
+        if connection.signals_paused_to.is_some() || !connection.has_signal_room() {
+            self.update_signal_backpressure(id);
+        }
     }
 
     /// Pauses process signals to the peer while this send queue is congested. Signals travel on
     /// the membership connection and on the lanes of the default channel.
     pub(super) fn update_signal_backpressure(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        let queue = &connection.queue;
-        let has_room = queue.gauge.has_signal_room() && !queue.shares.is_full(Share::Signals);
-        let is_full = connection.is_open() && !has_room;
+        let is_full = connection.is_open() && !connection.has_signal_room();
         let lane = is_full.then(|| self.node.connections.lane_of(id)).flatten();
         let peer = lane.and_then(|(peer, channel)| {
             matches!(channel, ChannelId::MEMBERSHIP | ChannelId::DEFAULT).then_some(peer)

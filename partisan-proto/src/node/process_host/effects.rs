@@ -77,6 +77,7 @@ impl ProcessHost {
 
     /// Performs one effect, or one due retry or timeout of a process's output queue. Returns
     /// `false` if nothing is due.
+    #[inline]
     pub(super) fn perform_next(&mut self, now: Instant, node: &Node) -> bool {
         if let Some((process, effect)) = self.effects.pop_front() {
             self.dispatch(now, node, process, |it| it.perform(effect));
@@ -129,6 +130,8 @@ impl ProcessHost {
 
     /// Runs `work` on a process's dispatcher, updates its deadline, and reschedules the process if
     /// its output no longer blocks it.
+    // Not inlined, because most calls of `poll` find nothing to do.
+    #[inline(never)]
     fn dispatch(
         &mut self,
         now: Instant,

@@ -363,6 +363,7 @@ impl ProcessHost {
     /// The driver must call this until it returns `None`: after performing the actions of each
     /// event, after each call that changes the host, and at [`ProcessHost::wake_at`]. It must
     /// handle a [`HostEvent::Node`] completely before it polls again.
+    #[inline]
     pub fn poll(&mut self, now: Instant, node: &Node) -> Option<HostEvent> {
         self.mailboxes.on_actions_performed(now);
         loop {
