@@ -303,7 +303,8 @@ impl Outgoing {
         // The receiver could only buffer an ordered message that overtakes its predecessor.
         let is_exempt = || {
             let predecessor = self.terms(sequence, message).order.and_then(|order| order.after);
-            message.payload.len() <= MAX_SMALL_BYTES
+            let is_limited = self.path.as_ref().is_some_and(|it| it.limits(message.transmitted));
+            (message.payload.len() <= MAX_SMALL_BYTES || !is_limited)
                 && predecessor.is_none_or(|it| !self.unsent.contains(&it))
         };
         message.relay && self.relayed < window && (has_room() || is_exempt())
@@ -382,7 +383,8 @@ impl Outgoing {
         if by.is_none() {
             self.relayed += 1;
             let path = self.path.get_or_insert_with(|| Box::new(RelayPath::new()));
-            path.on_sent(now, cx.config, sequence, message.lane, message.payload.len());
+            let bytes = message.payload.len();
+            path.on_sent(now, cx.config, sequence, message.lane, bytes, message.transmitted);
         }
         core::mem::replace(&mut message.transmitted, true)
     }

@@ -14,10 +14,11 @@
 //!
 //! - **Slow start.** The window begins small, and doubles with each round trip. Relays drop flooded
 //!   messages without a report, and a flooded probe can overtake them on another path. Repeating them
-//!   all at once would overflow a slow path.
-//! - **After an overflow,** it halves for each drop that a relay has reported, and grows while
-//!   acknowledgements are prompt. A relay also reports a message that it had to flood, so the reports
-//!   count only when a message turns out to be missing.
+//!   all at once would overflow a slow path. Only retransmissions count in this phase, because a
+//!   message for an unregistered name is missing too, and says nothing about the path.
+//! - **After an overflow,** all messages count. The window halves for each drop that a relay has
+//!   reported, and grows while acknowledgements are prompt. A relay also reports a message that it had
+//!   to flood, so the reports count only when a message turns out to be missing.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -80,6 +81,7 @@ struct Queued {
     /// When it is old enough for a probe.
     probe_at: Instant,
     bytes: usize,
+    is_retransmission: bool,
 }
 
 #[derive(Debug, Default, Hash)]
@@ -106,23 +108,26 @@ impl RelayPath {
         }
     }
 
+    /// Whether the congestion window applies to a message.
+    pub(super) const fn limits(&self, is_retransmission: bool) -> bool {
+        is_retransmission || self.has_overflowed
+    }
+
     /// Whether the congestion window admits another message of a channel. It may be of any size.
     pub(super) fn has_room(&self, channel: ChannelId) -> bool {
         self.max_bytes.is_none_or(|max| {
-            let of_channel = self.queued.values().filter(|it| it.channel == channel);
+            let of_channel = self.in_window().filter(|it| it.channel == channel);
             of_channel.map(|it| it.bytes).sum::<usize>() < max
         })
     }
 
     /// Whether the congestion window admits another message of every channel.
     pub(super) fn has_room_for_all(&self) -> bool {
-        self.max_bytes.is_none_or(|max| self.most_bytes_of_a_channel() < max)
+        self.max_bytes.is_none_or(|max| most_bytes_of_a_channel(self.in_window()) < max)
     }
 
-    fn most_bytes_of_a_channel(&self) -> usize {
-        let mut by_channel = OrderedMap::<ChannelId, usize>::new();
-        self.queued.values().for_each(|it| *by_channel.entry(it.channel).or_default() += it.bytes);
-        by_channel.values().copied().max().unwrap_or(0)
+    fn in_window(&self) -> impl Iterator<Item = &Queued> {
+        self.queued.values().filter(|it| self.limits(it.is_retransmission))
     }
 
     pub(super) fn may_be_queued(&self, sequence: u64) -> bool {
@@ -145,11 +150,13 @@ impl RelayPath {
         sequence: u64,
         Lane { channel, key }: Lane,
         bytes: usize,
+        is_retransmission: bool,
     ) {
         let count = lane_count(config, channel);
         let lanes = key.map(|key| select_lane(key, count)).map_or(0..count, |lane| lane..lane + 1);
         let probe_at = now + probe_after(&config.delivery);
-        self.queued.insert(sequence, Queued { channel, lanes, sent_at: now, probe_at, bytes });
+        let queued = Queued { channel, lanes, sent_at: now, probe_at, bytes, is_retransmission };
+        self.queued.insert(sequence, queued);
         self.used_at = now;
     }
 
@@ -187,7 +194,8 @@ impl RelayPath {
     /// Handles a relay's report that it could not forward a message.
     pub(super) fn on_dropped(&mut self) {
         let window = self.max_bytes_after_drops.unwrap_or_else(|| {
-            self.most_bytes_of_a_channel().min(self.max_bytes.unwrap_or(usize::MAX))
+            let max_bytes = self.max_bytes.filter(|_| self.has_overflowed);
+            most_bytes_of_a_channel(self.queued.values()).min(max_bytes.unwrap_or(usize::MAX))
         });
         self.max_bytes_after_drops = Some(MIN_WINDOW_BYTES.max(window / 2));
     }
@@ -277,6 +285,12 @@ impl LaneProbing {
     }
 }
 
+fn most_bytes_of_a_channel<'a>(messages: impl Iterator<Item = &'a Queued>) -> usize {
+    let mut by_channel = OrderedMap::<ChannelId, usize>::new();
+    messages.for_each(|it| *by_channel.entry(it.channel).or_default() += it.bytes);
+    by_channel.values().copied().max().unwrap_or(0)
+}
+
 /// Packages a probe for the relay component. `floor` is the lowest unacknowledged sequence number.
 pub(super) fn probe(to: NodeId, Lane { channel, key }: Lane, sequence: u64, floor: u64) -> Parcel {
     let cargo = RelayedFrame::Reliable { sequence, floor, terms: Terms::default() };
@@ -324,7 +338,8 @@ mod tests {
 
         fn send(&mut self, millis: u64, lane: Lane, bytes: usize) -> u64 {
             self.last += 1;
-            self.path.on_sent(at(millis), &self.config, self.last, lane, bytes);
+            let is_retransmission = false;
+            self.path.on_sent(at(millis), &self.config, self.last, lane, bytes, is_retransmission);
             self.last
         }
 
@@ -440,10 +455,20 @@ mod tests {
     }
 
     #[test]
+    fn slow_start_limits_only_retransmissions() {
+        let (Sender { mut path, config, .. }, [missing, ..]) = overflowed(0);
+        assert!(path.has_room_for_all());
+
+        let is_retransmission = true;
+        path.on_sent(at(1_000), &config, missing, NARROW, 1 << 20, is_retransmission);
+        assert!(!path.has_room(NARROW.channel) && !path.has_room_for_all());
+        assert!(path.limits(is_retransmission) && !path.limits(!is_retransmission));
+    }
+
+    #[test]
     fn slow_start_exceeds_one_send_queue_only_while_the_delay_has_not_doubled() {
         for (millis, growth) in [(9_999, 1 << 20), (10_000, 0)] {
             let (mut sender, messages) = overflowed(0);
-            assert!(!sender.path.has_room_for_all());
             for (millis, message) in [(5_000, messages[1]), (millis, messages[2])] {
                 sender.reject(millis, u64::MAX);
                 sender.path.on_completed(message);

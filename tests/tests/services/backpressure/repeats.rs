@@ -174,6 +174,29 @@ fn large_messages_for_an_absent_name_delay_no_other_relayed_message() {
 }
 
 #[test]
+fn repeats_for_an_absent_name_slow_down_no_stream_on_a_long_path() {
+    sweep(async |simulation| {
+        _ = simulation.network().clone().latency(ms(150), ms(150));
+        let nodes: [Node; 3] = star(&simulation).await?;
+        let mut inbox = nodes[2].inbox()?;
+        tokio::spawn(async move { while inbox.recv().await.is_some() {} });
+        let destination = Destination::name("absent").unwrap();
+        let refused = SendReliable { destination, ..relayed(5_000, false) };
+        let _refused = nodes[1].begin_reliable(refused).await?;
+
+        // A round trip takes 0.6 s.
+        let send = async |number| {
+            pass(ms(10) * number).await;
+            let began = Instant::now();
+            nodes[1].send_reliable(relayed(16_000, false)).await.map(|_| began.elapsed())
+        };
+        let slowest = try_join_all((0..400).map(send)).await?.into_iter().max();
+        assert!(slowest < Some(SECOND), "{slowest:?}");
+        Ok(())
+    });
+}
+
+#[test]
 #[ignore = "long tier"]
 fn a_full_congestion_window_delays_no_burst_of_small_messages() {
     sweep(async |simulation| {
