@@ -57,7 +57,8 @@ use crate::types::{ChannelId, Duration};
 ///
 /// # Which member
 ///
-/// The members take turns among all calls of a node, and each node begins at another member. Local
+/// The members take turns among all calls of a node. A node without members of its own begins at a
+/// place that its identifier determines, so that the first calls of many nodes spread. Local
 /// members come first, unless the handle [spreads](AnyMember::spread) its calls. After three of them
 /// have answered `Overloaded`, the call tries the other nodes before the remaining local members. A
 /// [balanced](AnyMember::balanced) handle does not take turns, but chooses by load.

@@ -217,15 +217,26 @@ impl GroupServer {
             return Some(*turns.among_local.insert(member));
         }
 
-        // Each node begins at a place of its own, so that the first calls of all nodes spread too.
-        let last = turns.among_all.or_else(|| {
-            let position = rank(me, me).checked_rem(self.sizes.count(group) as u64)?;
-            self.records.at(&place).nth(position as usize)
-        });
+        let last = turns.among_all.or_else(|| self.before_first_turn(me, group, &place));
         let member =
             self.in_best_tier(choice, |tier| self.next_on(tier, &place, last, &is_untried));
         turns.among_all = member.or(last);
         member
+    }
+
+    /// Where a node's turns begin, so that the first calls of all nodes spread too. A node with members
+    /// begins at those, which no other node does. Any other begins at a place that its identifier determines.
+    fn before_first_turn(
+        &self,
+        me: NodeId,
+        group: &ProcessName,
+        place: &Place,
+    ) -> Option<ProcessId> {
+        if self.records.on_node(place, me).next().is_some() {
+            return Some(ProcessId { node: me, ..Records::FIRST });
+        }
+        let position = rank(me, me).checked_rem(self.sizes.count(group) as u64)?;
+        self.records.at(place).nth(position as usize)
     }
 
     /// Draws two different members of one tier, or the same one twice if it is alone there.

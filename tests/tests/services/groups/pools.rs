@@ -273,6 +273,22 @@ fn callers_on_different_nodes_begin_with_different_workers() {
 }
 
 #[test]
+fn callers_that_have_one_worker_each_never_choose_the_same_one() {
+    sweep().once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = cluster(&simulation, 5).await?;
+        try_join_all(cluster.nodes().iter().map(|node| add_workers(node, 1, ms(1)))).await?;
+        let pools = try_join_all(cluster.nodes().iter().map(open)).await?;
+        let pools = Vec::from_iter(pools.iter().map(AnyMember::spread));
+
+        for _ in 0..6 {
+            let workers = BTreeSet::from_iter(try_join_all(pools.iter().map(call)).await?);
+            assert_eq!(workers.len(), 5);
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn calls_turn_to_idle_nodes_while_the_local_workers_are_overloaded() {
     sweep().once().run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster(&simulation, 2).await?;
