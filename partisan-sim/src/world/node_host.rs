@@ -171,6 +171,12 @@ impl NodeHost {
         }
     }
 
+    /// Records that the node begins a graceful shutdown. Its incarnation may have risen since its start.
+    pub(crate) fn on_shutdown(&mut self) {
+        let incarnation = self.node().map_or(self.env.birth, |node| node.instance().incarnation);
+        self.env.last_shutdown = Some(incarnation);
+    }
+
     /// The node, if it is live.
     #[must_use]
     pub fn node(&self) -> Option<&Node> {

@@ -83,7 +83,7 @@ impl World {
     /// gets [`Command::Stop`].
     pub fn shut_down(&mut self, node: usize, grace: Duration) {
         let now = self.now;
-        self.hosts[node].env.last_shutdown = Some(self.hosts[node].env.birth);
+        self.hosts[node].on_shutdown();
         self.with_host(node, |host| host.stop(now, grace));
     }
 
@@ -91,7 +91,7 @@ impl World {
     /// have exited.
     pub fn retire(&mut self, node: usize, grace: Duration) {
         let now = self.now;
-        self.hosts[node].env.last_shutdown = Some(self.hosts[node].env.birth);
+        self.hosts[node].on_shutdown();
         self.with_host(node, |host| host.retire(now, grace));
     }
 

@@ -27,7 +27,7 @@ pub struct Outcomes {
     open: OrderedMap<(usize, RequestId), Asked>,
     /// The calls that have failed as unsent after a go-away. None of them may begin later.
     unsent: OrderedSet<ReplyTo>,
-    /// The request that each process has just taken from its mailbox, until that process acts.
+    /// The request that each process has just taken from its mailbox, until it acts or takes another input.
     just_taken: OrderedMap<(usize, Serial), ReplyTo>,
 }
 
@@ -44,6 +44,8 @@ struct Asked {
     may_wait: bool,
     lane: Lane,
     progress: Progress,
+    /// Whether its server has acted right after taking it, other than by refusing a request.
+    is_acted_on: bool,
 }
 
 /// How far a request has come on the node of its server.
@@ -75,7 +77,21 @@ impl Outcomes {
         owner: Serial,
         act: &ProcessAct,
     ) {
-        let just_taken = self.just_taken.remove(&(step.node, owner));
+        if let ProcessAct::Reply { reply_to, result: Err(failure) } = act
+            && !CallError::Failed(failure.clone()).may_have_run()
+        {
+            // A server may queue a request and refuse it later, unless it has acted on it.
+            if let Some(call) = self.open_call(world, reply_to).filter(|it| !it.is_acted_on) {
+                call.progress = Progress::NotBegun;
+            }
+            return;
+        }
+        if let Some(request) = self.just_taken.remove(&(step.node, owner))
+            && let Some(call) = self.open_call(world, &request)
+        {
+            call.is_acted_on = true;
+        }
+
         match act {
             ProcessAct::Ended(_) => self.remove_owner(step.node, owner),
             ProcessAct::Abandon { number } => {
@@ -96,6 +112,7 @@ impl Outcomes {
                     may_wait,
                     lane: *lane,
                     progress: Progress::NotBegun,
+                    is_acted_on: false,
                     server: server.clone(),
                     min_incarnation: incarnation_seen(world, step.node, server.node()),
                     payload: payload.clone(),
@@ -104,19 +121,6 @@ impl Outcomes {
                     step: known.step(),
                 };
                 self.open.insert((step.node, RequestId { owner, number: *number }), call);
-            }
-            ProcessAct::Reply { reply_to, result: Err(failure) }
-                if !CallError::Failed(failure.clone()).may_have_run() =>
-            {
-                // The runtime sheds a request as it takes it. A server that has acted on a request
-                // has begun it, whatever it replies. A function has no other act than its reply.
-                if let Some(call) = self.open_call(world, reply_to)
-                    && (call.progress != Progress::Begun
-                        || just_taken == Some(*reply_to)
-                        || matches!(call.server, Server::Function(..)))
-                {
-                    call.progress = Progress::NotBegun;
-                }
             }
             _ => {}
         }

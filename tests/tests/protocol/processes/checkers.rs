@@ -8,7 +8,9 @@ use partisan_proto::config::DeliveryConfig;
 use partisan_proto::interface::{Lane, ProcessAct, Server};
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::planted::ExtraBug;
-use partisan_proto::types::{CallError, CloseReason, Failure, Instance, Serial, Target, Ticket};
+use partisan_proto::types::{
+    CallError, CloseReason, Failure, Instance, ReplyTo, Serial, Target, Ticket,
+};
 use partisan_proto::wire::{ControlMessage, Destination, Frame, ProcessAt, ProcessMessage};
 use partisan_proto::{
     Action, ChannelId, ChannelName, ChannelOptions, Channels, Command, CommandError, Config,
@@ -301,6 +303,59 @@ fn the_shutdown_of_an_earlier_incarnation_excuses_no_unsent_call() {
     let (error, kinds) = run(true);
     assert!(matches!(error, CallError::NotSent(_)), "{error:?}");
     assert_eq!(kinds, [ViolationKind::Call]);
+}
+
+/// A leave raises the incarnation of a node that keeps running.
+#[test]
+fn the_shutdown_of_a_node_that_has_rejoined_excuses_an_unsent_call() {
+    let (mut world, _) = cluster();
+    world.leave(1);
+    world.run_for(Duration::from_secs(30));
+    world.join(1, 0);
+    world.run_for(Duration::from_secs(30));
+
+    let (server, _) = Probe::spawn(&mut world, 1, |_| {});
+    world.rule(|it: &InFlight<'_>| match it.frame {
+        Frame::Request { .. } => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    let error = error_of_call(&mut world, server, |world| {
+        run_one_second(world);
+        world.shut_down(1, Duration::from_secs(1));
+    });
+    assert!(matches!(error, CallError::NotSent(_)), "{error:?}");
+    assert_eq!(world.violations(), []);
+}
+
+#[test]
+fn a_server_may_refuse_a_request_that_it_has_only_queued() {
+    /// Keeps the latest request, and refuses the one before it.
+    #[derive(Debug)]
+    struct Evicter(Option<ReplyTo>);
+
+    impl Actor for Evicter {
+        fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+            if let Input::Request { reply_to, .. } = input
+                && let Some(oldest) = self.0.replace(reply_to)
+            {
+                cx.reply(oldest, Err(Failure::Overloaded));
+            }
+        }
+    }
+
+    let mut config = Config::default();
+    config.calls.max_served = 2;
+    let (mut world, _) = cluster_with(config);
+    let server = world.spawn(1, Evicter(None)).unwrap();
+    let error = error_of_call(&mut world, server, |world| {
+        for _ in 0..2 {
+            run_one_second(world);
+            let server = Server::Process(server.into());
+            Probe::spawn(world, 0, move |cx| _ = cx.call(server.clone(), "?".into(), None));
+        }
+    });
+    assert_eq!(error, CallError::Failed(Failure::Overloaded));
+    assert_eq!(world.violations(), []);
 }
 
 /// A cluster in which one request brings a node to its limit, which justifies `Overloaded`.
