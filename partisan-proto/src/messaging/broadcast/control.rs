@@ -15,6 +15,7 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::trees::Damage;
 use crate::interface::{Context, Dissemination, Share};
 use crate::types::{HandlerId, NodeId};
 use crate::wire::{BroadcastMessage, FEATURE_DIRECT_NEWS, MAX_KEY};
@@ -72,10 +73,16 @@ pub(super) fn replayed(message: BroadcastMessage) -> BroadcastMessage {
     BroadcastMessage { hops, ..message }
 }
 
-/// Whether the sender of a control broadcast rebuilds a damaged tree. It does not for
-/// `Dissemination::Thorough`, because several nodes send those at once and all would become root.
-pub(super) fn may_rebuild_tree(message: &BroadcastMessage) -> bool {
-    !is_direct(message) && Dissemination::of(&message.key) != Dissemination::Thorough
+/// Whether the sender of a control broadcast rebuilds the shared tree, given the damage that it sees.
+pub(super) fn rebuilds_tree(message: &BroadcastMessage, damage: Damage) -> bool {
+    match Dissemination::of(&message.key) {
+        _ if is_direct(message) => false,
+        // Several nodes send these at once, and all would become root.
+        Dissemination::Thorough => false,
+        // The heartbeat changes the tree under the message, and no node could recover this one.
+        Dissemination::Unannounced if is_ephemeral(message) => damage == Damage::MayBeCut,
+        Dissemination::Unannounced | Dissemination::Usual => true,
+    }
 }
 
 /// Turns a message of this node into a direct broadcast, if it is eligible. Returns the peers to which
@@ -114,4 +121,24 @@ pub(super) fn make_direct(
     }
     message.key = key.into();
     reached
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::messaging::broadcast::tests::message;
+    use crate::services::groups::NEWS_HANDLER;
+
+    #[test]
+    fn an_unannounced_ephemeral_message_rebuilds_only_a_tree_that_may_be_cut() {
+        let rebuilds = |key| {
+            let handler = HandlerId::of_library(NEWS_HANDLER);
+            let message = BroadcastMessage { handler, key, ..message(1, 1) };
+            [Damage::MayBeCut, Damage::Grafted].map(|damage| rebuilds_tree(&message, damage))
+        };
+        assert_eq!(rebuilds(Dissemination::Unannounced.ephemeral_key()), [true, false]);
+        assert_eq!(rebuilds(Dissemination::Unannounced.key()), [true, true]);
+        assert_eq!(rebuilds(Dissemination::Usual.key()), [true, true]);
+        assert_eq!(rebuilds(Dissemination::Thorough.key()), [false, false]);
+    }
 }

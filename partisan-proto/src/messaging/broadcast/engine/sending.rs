@@ -7,7 +7,7 @@ use super::gossip::deliver;
 use crate::config::Config;
 use crate::interface::{Broadcast, Routes};
 use crate::messaging::broadcast::burst::{Burst, Pace};
-use crate::messaging::broadcast::control::{is_control, make_direct, may_rebuild_tree};
+use crate::messaging::broadcast::control::{is_control, make_direct, rebuilds_tree};
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::flow::{Admission, TICK};
 use crate::messaging::broadcast::handlers::{Handler, Handlers};
@@ -95,7 +95,7 @@ impl Engine {
 
         if !is_control(handler) {
             self.trees.on_sent(cx, handler);
-        } else if may_rebuild_tree(&run[0]) && self.trees.shared().is_damaged(me) {
+        } else if self.trees.shared().damage(me).is_some_and(|it| rebuilds_tree(&run[0], it)) {
             self.trees.ensure_root(cx);
         }
     }

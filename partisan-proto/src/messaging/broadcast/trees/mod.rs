@@ -16,7 +16,7 @@ mod tree;
 
 pub(super) use lazy::{LazyQueue, announcement};
 pub(super) use plumtree::send_graft;
-pub(super) use tree::Tree;
+pub(super) use tree::{Damage, Tree};
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};

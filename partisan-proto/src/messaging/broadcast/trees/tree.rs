@@ -66,6 +66,15 @@ impl Branch {
     }
 }
 
+/// Why a tree is worth rebuilding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Damage {
+    /// This node has lost its parent, or a link was added. Before the first heartbeat, all links count as added.
+    MayBeCut,
+    /// A GRAFT has repaired the tree, which may now deliver duplicates.
+    Grafted,
+}
+
 impl Tree {
     /// Creates the initial tree, in which every link is eager.
     pub(super) fn flood(links: impl Iterator<Item = NodeId>) -> Self {
@@ -125,11 +134,12 @@ impl Tree {
         self.index(node).is_ok_and(|index| self.branches[index].is_new_link)
     }
 
-    /// Whether this node has lost its parent, or a link was added or grafted since the last
-    /// heartbeat. Before the first heartbeat, all links count as added.
-    pub(crate) fn is_damaged(&self, me: Instance) -> bool {
-        self.is_orphan(me)
-            || self.branches.iter().any(|branch| branch.is_new_link || branch.grafted)
+    /// What has happened to this node's links since the last heartbeat.
+    pub(crate) fn damage(&self, me: Instance) -> Option<Damage> {
+        if self.is_orphan(me) || self.branches.iter().any(|branch| branch.is_new_link) {
+            return Some(Damage::MayBeCut);
+        }
+        self.branches.iter().any(|branch| branch.grafted).then_some(Damage::Grafted)
     }
 
     /// Makes a link eager. Links that were eager only for lack of another become lazy. Returns
