@@ -114,6 +114,7 @@ fn assumptions(columns: &[Column]) -> Vec<String> {
     let is_lost = |it: &Column| it.simulated && ROWS.iter().any(|(_, figure)| figure(it).is_none());
     if columns.iter().any(is_lost) {
         lines.push("\"lost\" means that a message did not arrive at this size and latency.".into());
+        lines.push("An overlay with 0 connections has not formed.".into());
     }
     if columns.iter().any(|column| !column.simulated) {
         lines.push(format!("A full mesh of more than {MAX_MESH_NODES} nodes is not simulated."));

@@ -17,7 +17,7 @@
 //!
 //! ```sh
 //! PARTISAN_SIM_PLAN=all \
-//!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture of_real_size
+//!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture of_real_size_meets
 //! ```
 
 mod load;
