@@ -126,7 +126,7 @@ pub(super) fn make_direct(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::messaging::broadcast::tests::message;
+    use crate::messaging::broadcast::tests::net::message;
     use crate::services::groups::NEWS_HANDLER;
 
     #[test]

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use partisan_proto::processes::groups::GROUP_SERVER;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::wire::{self, ControlMessage, Frame, PlumtreeMessage};
+use partisan_proto::wire::{self, ControlMessage, Frame, OnDemandMessage, PlumtreeMessage};
 
 use crate::network::rules::Verdict;
 use crate::world::World;
@@ -13,6 +13,7 @@ use crate::world::World;
 /// The purpose of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
+    /// Frames that open a session, or take one into the overlay.
     Handshakes,
     Overlay,
     Broadcasts,
@@ -36,6 +37,9 @@ impl Kind {
             Frame::Control(message) => match message {
                 ControlMessage::Ping { .. } | ControlMessage::Pong { .. } => return None,
                 ControlMessage::Confirm(_) | ControlMessage::Accept(_) => Self::Handshakes,
+                ControlMessage::OnDemand(it) if matches!(**it, OnDemandMessage::Knock { .. }) => {
+                    Self::Handshakes
+                }
                 ControlMessage::Plumtree(PlumtreeMessage::IHave(_)) => Self::Announcements,
                 ControlMessage::Plumtree(_) => Self::Trees,
                 ControlMessage::Relay(_) => Self::RelayNotices,
@@ -80,6 +84,10 @@ pub(super) struct Traffic(OrderedMap<Kind, (f64, f64)>);
 impl Traffic {
     pub(super) fn kinds(&self) -> impl Iterator<Item = (Kind, f64, f64)> {
         self.0.iter().map(|(kind, (frames, bytes))| (*kind, *frames, *bytes))
+    }
+
+    pub(super) fn has_handshakes(&self) -> bool {
+        self.0.contains_key(&Kind::Handshakes)
     }
 
     pub(super) fn has_broadcasts(&self) -> bool {

@@ -182,17 +182,24 @@ impl Run {
         self.meter.node.set(Some(actor));
         let background = std::mem::take(&mut self.background);
         let aim = (!self.lab.world.config().manager.is_full_mesh()).then_some(3);
-        self.event(
+        let publish = |run: &mut Self| {
+            // The first publication opens the sessions, and its traffic is discarded.
+            run.users.publish(&mut run.lab.world, actor, "few", FEW_SUBSCRIBERS);
+            run.lab.run_for(PERIOD / 2);
+            run.meter.take();
+            run.users.publish(&mut run.lab.world, actor, "few", FEW_SUBSCRIBERS);
+        };
+        let mut traffic = self.traffic_of(publish);
+        // If the overlay has linked another node to the publisher meanwhile, their servers have
+        // synchronized. Those frames look like a publication's, so measure again.
+        if traffic.has_handshakes() {
+            traffic = self.traffic_of(publish);
+        }
+        self.add(
             "a publication to k nodes, on open sessions",
             ("k", FEW_SUBSCRIBERS),
             aim,
-            |run| {
-                // The first publication opens the sessions, and its traffic is discarded.
-                run.users.publish(&mut run.lab.world, actor, "few", FEW_SUBSCRIBERS);
-                run.lab.run_for(PERIOD / 2);
-                run.meter.take();
-                run.users.publish(&mut run.lab.world, actor, "few", FEW_SUBSCRIBERS);
-            },
+            &traffic,
         );
 
         self.meter.node.set(None);
@@ -200,7 +207,7 @@ impl Run {
         self.counts = |_| true;
     }
 
-    /// Measures the traffic that `cause` triggers, until a period passes without broadcast traffic.
+    /// Measures an event, and records its cost.
     fn event(
         &mut self,
         event: &'static str,
@@ -208,6 +215,12 @@ impl Run {
         aim: impl Into<Option<u8>>,
         cause: impl FnOnce(&mut Self),
     ) {
+        let traffic = self.traffic_of(cause);
+        self.add(event, unit, aim.into(), &traffic);
+    }
+
+    /// Measures the traffic that `cause` triggers, until a period passes without broadcast traffic.
+    fn traffic_of(&mut self, cause: impl FnOnce(&mut Self)) -> Traffic {
         // Discard the traffic that was counted before the event.
         self.meter.take();
         let began = self.lab.world.now();
@@ -228,7 +241,7 @@ impl Run {
         }
 
         traffic.add(&self.background.times(-f64::from(periods)));
-        self.add(event, unit, aim.into(), &traffic);
+        traffic
     }
 
     /// Records the cost of `event`: its traffic divided by `count` units.
