@@ -250,10 +250,10 @@ impl Peer {
         self.cancel_retransmission(version);
     }
 
-    /// Cancels the backoff, because a session with the peer's node has begun or ended.
+    /// Cancels the backoff, because a session with the peer's node has begun or ended. A batch may
+    /// still be queued on a relay's path, so it is repeated only as after a timeout.
     pub(super) const fn on_route_changed(&mut self) {
         self.retransmission = None;
-        self.sent = 0;
         self.round_state.held_until = None;
     }
 

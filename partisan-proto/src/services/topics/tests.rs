@@ -575,11 +575,16 @@ fn only_the_first_changes_of_a_batch_are_repeated_until_the_answer_shows_what_is
 }
 
 #[test]
-fn a_new_session_gets_the_whole_batch_at_once() {
+fn a_new_session_repeats_the_first_changes_at_once_and_the_rest_if_they_are_missing() {
     let mut link = SlowLink::new();
     let batch = link.send();
     link.peer.on_route_changed();
-    assert_eq!(link.send(), batch);
+    assert!(link.peer.is_due(Instant::ZERO, &link.interests));
+
+    let repeat = link.send();
+    assert!(repeat.start == 0 && repeat.end < 40, "{repeat:?}");
+    link.confirm(repeat.end);
+    assert!(link.send().end >= batch.end);
 }
 
 #[test]
