@@ -7,6 +7,7 @@
 //! - A control broadcast is also pushed on each link that is newer than the last heartbeat, because
 //!   such a link usually reconnects a subtree that a lost link has cut off.
 //! - A sender that sees damage to the tree floods one heartbeat, unless the tree has a live root.
+//!   A mere graft does not count for a message that nodes cannot recover: see [`rebuilds_tree`].
 //! - A node that loses a neighbor or a lane starts one exchange.
 //!
 //! In a full mesh the origin sends a control broadcast *directly* to each peer, without IHAVEs. The

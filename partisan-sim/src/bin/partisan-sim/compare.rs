@@ -20,8 +20,10 @@ use crate::processors;
 /// The default `max_members` of a star.
 const MAX_NODES: usize = 10_000;
 
+type Figure = fn(&Column) -> Option<f64>;
+
 /// The label of each row, and its figure.
-const ROWS: [(&str, fn(&Column) -> Option<f64>); 8] = [
+const ROWS: [(&str, Figure); 8] = [
     ("Connections of a node, mean", |it| Some(it.connections?.mean)),
     ("Connections of a node, maximum", |it| Some(it.connections?.max)),
     ("Idle bytes/s of a node, mean", |it| Some(it.idle_bytes_per_second?.mean)),

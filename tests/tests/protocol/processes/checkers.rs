@@ -351,7 +351,7 @@ fn a_server_may_refuse_a_request_that_it_has_only_queued() {
         for _ in 0..2 {
             run_one_second(world);
             let server = Server::Process(server.into());
-            Probe::spawn(world, 0, move |cx| _ = cx.call(server.clone(), "?".into(), None));
+            Probe::spawn(world, 0, move |cx| _ = cx.call(server, "?".into(), None));
         }
     });
     assert_eq!(error, CallError::Failed(Failure::Overloaded));

@@ -292,7 +292,7 @@ fn callers_that_have_one_worker_each_never_choose_the_same_one() {
 fn calls_turn_to_idle_nodes_while_the_local_workers_are_overloaded() {
     sweep().once().run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster(&simulation, 2).await?;
-        for node in &cluster.nodes()[..] {
+        for node in cluster.nodes() {
             add_workers(node, 48, ms(600)).await?;
         }
         let pool = open(cluster.node(0)).await?.with_timeout(3 * SECOND);
