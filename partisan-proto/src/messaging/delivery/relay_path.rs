@@ -193,11 +193,16 @@ impl RelayPath {
 
     /// Handles a relay's report that it could not forward a message.
     pub(super) fn on_dropped(&mut self) {
-        let window = self.max_bytes_after_drops.unwrap_or_else(|| {
-            let max_bytes = self.max_bytes.filter(|_| self.has_overflowed);
-            most_bytes_of_a_channel(self.queued.values()).min(max_bytes.unwrap_or(usize::MAX))
+        let window = self.max_bytes_after_drops.or_else(|| {
+            let bytes = most_bytes_of_a_channel(self.queued.values());
+            match self.max_bytes.filter(|_| self.has_overflowed) {
+                Some(window) => Some(bytes.min(window)),
+                // A relay sends the same report if a session has broken. So blame this sender only
+                // if its messages could fill a send queue.
+                None => (bytes > SEND_QUEUE_BYTES).then_some(bytes),
+            }
         });
-        self.max_bytes_after_drops = Some(MIN_WINDOW_BYTES.max(window / 2));
+        self.max_bytes_after_drops = window.map(|window| MIN_WINDOW_BYTES.max(window / 2));
     }
 
     /// Handles an acknowledgement. Returns whether it answers a probe.
@@ -452,6 +457,15 @@ mod tests {
     fn each_drop_halves_the_window_once_a_message_is_missing() {
         let windows = [0, 1, 2, 9].map(|drops| overflowed(drops).0.path.max_bytes);
         assert_eq!(windows, [Some(128 << 10), Some(2 << 20), Some(1 << 20), Some(128 << 10)]);
+    }
+
+    #[test]
+    fn a_drop_is_no_overflow_if_the_messages_fit_in_a_send_queue() {
+        let mut sender = Sender::new();
+        let [first, ..] = [(); 4].map(|()| sender.send(0, NARROW, SEND_QUEUE_BYTES / 4));
+        sender.path.on_dropped();
+        sender.path.on_abandoned(first);
+        assert!(!sender.path.has_overflowed && sender.path.has_room_for_all());
     }
 
     #[test]
