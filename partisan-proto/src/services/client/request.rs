@@ -243,7 +243,14 @@ impl<T> Request<T> {
             // A monitor has reported the member's exit before the group has. Pick again among the
             // others.
             (
-                Call::Member(MemberRequest::Pick(group, _) | MemberRequest::FirstPick(group)),
+                Call::Member(MemberRequest::Pick(group, last)),
+                Reply::Member(MemberReply::Picked(Some(picked))),
+            ) if is_down(picked) => {
+                *call = Call::PickAmong(group.clone(), *last);
+                return None;
+            }
+            (
+                Call::Member(MemberRequest::FirstPick(group)),
                 Reply::Member(MemberReply::Picked(Some(picked))),
             ) if is_down(picked) => {
                 *call = Call::PickAmong(group.clone(), Some(picked));
