@@ -13,7 +13,8 @@ fn json(line: &str) -> Value {
 fn each_line_of_a_json_log_has_a_time_a_level_and_the_node() {
     let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &["--log-format", "json"]);
-    let b = Process::start(directory.path(), "b", &["--join", &a.address()]);
+    let mut b = Process::start(directory.path(), "b", &["--join", &a.address()]);
+    b.await_line("joined through a@127.0.0.1");
 
     let joined = json(&a.await_line("b@127.0.0.1"));
     assert_eq!((&joined["level"], &joined["node"]), (&"info".into(), &"a@127.0.0.1".into()));
