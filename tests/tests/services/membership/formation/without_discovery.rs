@@ -119,7 +119,10 @@ fn no_node_seems_to_lack_discovery_if_all_share_one_source() {
             let mut sessions = 0;
             while let Ok(Some(event)) = tokio::time::timeout(SECOND, events.recv()).await {
                 let NodeEvent::Notification(notification) = event else { continue };
-                assert!(!matches!(notification, Notification::PeerDiscovery { .. }));
+                let is_report = matches!(notification, Notification::PeerDiscovery { .. });
+                run.ledger.check("no node seems to lack discovery", !is_report, || {
+                    format!("{notification:?}")
+                });
                 sessions += usize::from(matches!(notification, Notification::NodeUp { .. }));
             }
             assert!(sessions > 0);
