@@ -333,8 +333,8 @@ impl Group {
     /// which a local process has received a `Down` from a monitor by process identifier. It picks a
     /// member on a node whose session has ended only if there is no other.
     ///
-    /// Each handle has its own position, which its clones share. The first picks of a node's handles take
-    /// turns, so you can open the group anew for each pick.
+    /// Each handle has its own position, which its clones share. The first picks of a node's handles
+    /// normally take turns, so you can open the group anew for each pick.
     ///
     /// To call a member, prefer [`Group::any`], which also fails over.
     ///

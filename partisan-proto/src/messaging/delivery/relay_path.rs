@@ -18,7 +18,8 @@
 //!   message for an unregistered name is missing too, and says nothing about the path.
 //! - **After an overflow,** all messages count. The window halves for each drop that a relay has
 //!   reported, and grows while acknowledgements are prompt. A relay also reports a message that it had
-//!   to flood, so the reports count only when a message turns out to be missing.
+//!   to flood, so the reports count only when a message turns out to be missing. The first one counts
+//!   only if a channel has more than [`SEND_QUEUE_BYTES`] in flight.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -198,7 +199,7 @@ impl RelayPath {
             match self.max_bytes.filter(|_| self.has_overflowed) {
                 Some(window) => Some(bytes.min(window)),
                 // A relay sends the same report if a session has broken. So blame this sender only
-                // if its messages could fill a send queue.
+                // if its messages could fill a send queue of the default size.
                 None => (bytes > SEND_QUEUE_BYTES).then_some(bytes),
             }
         });

@@ -117,7 +117,7 @@ impl Group {
 
     /// Picks the member after `last`, round-robin, and prefers local members. Skips members that
     /// are known to be down. Picks one on a node whose session has ended only if there is no other.
-    /// The picks of a node whose `last` is `None` take turns among themselves.
+    /// The picks of a node whose `last` is `None` normally take turns among themselves.
     ///
     /// To call a member, prefer [`Group::any`], which also fails over.
     #[doc(alias("round robin", "load balancing"))]
