@@ -53,13 +53,14 @@ mod tests {
     use crate::api::process::NodeMonitor;
     use crate::{Mailbox, Node, Process};
 
-    const fn is_usable_after_a_panic<T: UnwindSafe + RefUnwindSafe>() {}
+    fn is_usable_after_a_panic<T: UnwindSafe + RefUnwindSafe>() {}
 
-    /// Asserts at compile time that these public types are unwind safe, which programs may rely on.
-    const _: () = {
+    /// Programs may rely on this. If it does not hold, the test does not compile.
+    #[test]
+    fn public_types_with_a_lock_are_unwind_safe() {
         is_usable_after_a_panic::<Node>();
         is_usable_after_a_panic::<Process>();
         is_usable_after_a_panic::<Mailbox>();
         is_usable_after_a_panic::<NodeMonitor>();
-    };
+    }
 }
