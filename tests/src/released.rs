@@ -58,3 +58,8 @@ pub struct V0_1_9;
 #[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.10/snippets.md")]
 pub struct V0_1_10;
+
+/// The examples in all documentation of 0.1.11, if they differ from those above.
+#[cfg(feature = "released-programs")]
+#[doc = include_str!("../released/programs/0.1.11/snippets.md")]
+pub struct V0_1_11;

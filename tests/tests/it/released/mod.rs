@@ -14,7 +14,7 @@ mod state;
 use std::path::PathBuf;
 
 /// The version of each release, and its folder in `tests/released`.
-const RELEASES: [(&str, &str); 11] = [
+const RELEASES: [(&str, &str); 12] = [
     ("0.1.0", ""),
     ("0.1.1", "6578cbd"),
     ("0.1.2", "3029a68"),
@@ -26,6 +26,7 @@ const RELEASES: [(&str, &str); 11] = [
     ("0.1.8", "fec4ace"),
     ("0.1.9", "f0eba56"),
     ("0.1.10", "441e102"),
+    ("0.1.11", "7920db1"),
 ];
 
 /// The folder with the vectors, conversations and stored state of a release.

@@ -233,6 +233,20 @@ mod tenth {
     mod bare_node;
 }
 
+/// The examples of 0.1.11 whose code no earlier release has.
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.11"]
+mod twelfth {
+    #[path = "partisan-proto/examples/bare_node.rs"]
+    mod bare_node;
+    #[path = "partisan-proto/examples/custom_strategy.rs"]
+    mod custom_strategy;
+    #[path = "partisan-proto/examples/mio.rs"]
+    mod mio;
+    #[path = "partisan-tokio/examples/tick/main.rs"]
+    mod tick;
+}
+
 use std::path::Path;
 
 use partisan_sim::services::Sweep;
