@@ -1,20 +1,19 @@
 //! The machines of a scene, with their settings and the name that lists them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use partisan_proto::Notification;
 use partisan_sim::services::Simulation;
 use partisan_tokio::discovery::{Discover, Discovering, Found};
 use partisan_tokio::{
-    Contact, NetworkEvent, Node, NodeEvent, NodeId, NodeName, Service, ServiceOptions, Settings,
-    SimulatedNetwork,
+    Contact, Node, NodeEvent, NodeId, Service, ServiceOptions, Settings, SimulatedNetwork,
 };
 use tokio::time::{Instant, timeout};
 
+use crate::common::{self, Overlay, address, id, name};
 use crate::probe::{Direct, Probe};
-use crate::scenes::{Overlay, Scene, Source};
+use crate::scenes::{Scene, Source};
 use crate::service::{Application, HOSTS, Traffic};
 use crate::table::Figures;
 use crate::tally::Tally;
@@ -44,22 +43,18 @@ impl Cluster {
     pub(crate) fn new(scene: Scene, simulation: Simulation) -> Self {
         let tally = Arc::<Mutex<Tally>>::default();
         let observed = tally.clone();
-        simulation.network().observe(move |_, event| {
-            if let NetworkEvent::Sent { data, .. } = event {
-                observed.lock().unwrap().counts.bytes += data.len() as u64;
-            }
-        });
-
+        common::count_bytes(&simulation, move |it| observed.lock().unwrap().counts.bytes += it);
         if let Some(latency) = scene.latency {
-            // Clones share one network.
-            _ = simulation.network().clone().latency(latency, latency + latency / 10);
+            common::set_latency(&simulation, latency);
         }
 
         let listed = Listed::default();
         #[cfg(not(feature = "no-resolver"))]
         simulation.network().set_resolver({
             let listed = listed.clone();
-            move |_, host| (host == "all").then(|| listed.machines().into_iter().map(ip).collect())
+            move |_, host| {
+                (host == "all").then(|| listed.machines().into_iter().map(common::ip).collect())
+            }
         });
         Self { scene, simulation, listed, applications: Arc::default(), tally }
     }
@@ -275,10 +270,6 @@ impl Discover for Listed {
     }
 }
 
-pub(crate) fn id(machine: usize) -> NodeId {
-    NodeName::new(&name(machine)).expect("a legal name").id()
-}
-
 /// The longest of the shortest paths between two nodes, or [`SPLIT`].
 fn diameter(nodes: &BTreeMap<NodeId, &Node>) -> u64 {
     let hops_from = |start: &NodeId| {
@@ -291,16 +282,4 @@ fn diameter(nodes: &BTreeMap<NodeId, &Node>) -> u64 {
         })
     };
     nodes.keys().map(|start| hops_from(start).unwrap_or(SPLIT)).max().unwrap_or(0)
-}
-
-pub(crate) fn name(machine: usize) -> String {
-    format!("n{machine}@h{machine}")
-}
-
-pub(crate) fn address(machine: usize) -> String {
-    format!("{}:9000", ip(machine))
-}
-
-fn ip(machine: usize) -> IpAddr {
-    [10, 0, 0, machine as u8 + 1].into()
 }

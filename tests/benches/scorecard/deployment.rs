@@ -9,11 +9,10 @@ use futures_util::stream::FuturesUnordered;
 use partisan_sim::services::Simulation;
 use partisan_tokio::behaviour::{AsyncServerProcess, ServerRef, StartOptions};
 use partisan_tokio::prelude::*;
-use partisan_tokio::{Group, NetworkEvent, ProcessName, RequestError};
+use partisan_tokio::{Group, ProcessName, RequestError};
 use tokio::time::{Duration, Instant, interval};
 
-use crate::cluster::{address, id, name};
-use crate::scenes::Overlay;
+use crate::common::{self, Overlay, address, id, name};
 use crate::table::Figures;
 use crate::tally::Counts;
 use crate::{Outcome, SECOND, pass};
@@ -71,12 +70,8 @@ impl Deployment {
     pub(crate) async fn play(self, simulation: Simulation) -> Outcome<Figures> {
         let ledger = Ledger::default();
         let observed = ledger.clone();
-        _ = simulation.network().clone().latency(self.latency, self.latency + self.latency / 10);
-        simulation.network().observe(move |_, event| {
-            if let NetworkEvent::Sent { data, .. } = event {
-                observed.lock().counts.bytes += data.len() as u64;
-            }
-        });
+        common::set_latency(&simulation, self.latency);
+        common::count_bytes(&simulation, move |bytes| observed.lock().counts.bytes += bytes);
 
         for machine in 0..NODES {
             let ledger = ledger.clone();

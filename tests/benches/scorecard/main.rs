@@ -2,9 +2,14 @@
 //!
 //! `.ci/scorecard` builds and runs it, also against a release, so it uses only the public API.
 //! CONTRIBUTING.md explains the columns and the options.
-#![allow(unexpected_cfgs, reason = "`.ci/scorecard` names what an old release lacks as features")]
+#![allow(
+    unexpected_cfgs,
+    reason = "`.ci/with-release` names what an old release lacks as features"
+)]
 
 mod cluster;
+#[path = "../common/mod.rs"]
+mod common;
 mod deployment;
 mod heap;
 mod probe;
@@ -13,18 +18,16 @@ mod service;
 mod table;
 mod tally;
 
-use std::error::Error;
 use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use clap::Parser;
 use partisan_sim::services::{Simulation, Sweep};
-use tokio::time::{Instant, sleep_until};
 
+use crate::common::{Outcome, SECOND, pass};
 use crate::deployment::Deployment;
 use crate::table::{Figures, Row, Table};
 
@@ -32,9 +35,6 @@ use crate::table::{Figures, Row, Table};
 const SEEDS: u64 = 9;
 /// A comparison begins with this many seeds, and runs the others only if the scene seems worse.
 const FIRST_SEEDS: u64 = 3;
-const SECOND: Duration = Duration::from_secs(1);
-
-type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Compares the cost of ordinary operations with the recorded figures.
 #[derive(Parser)]
@@ -157,9 +157,4 @@ fn measure(scene: &Scene, seeds: Range<u64>, release: Option<&str>) -> Outcome<V
         Some(failure) => Err(format!("{}: {failure}", scene.name()).into()),
         None => Ok(runs.into_inner().unwrap()),
     }
-}
-
-/// Lets virtual time pass.
-async fn pass(span: Duration) {
-    sleep_until(Instant::now() + span).await;
 }

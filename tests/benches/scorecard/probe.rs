@@ -5,14 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use partisan_proto::Notification;
 use partisan_tokio::behaviour::{AsyncServerProcess, ServerRef, StartOptions};
 use partisan_tokio::prelude::*;
-use partisan_tokio::{
-    CallOptions, ExitReason, NodeEvent, NodeId, ProcessName, SendOptions, SpawnOptions,
-    StreamReader,
-};
+use partisan_tokio::{CallOptions, NodeEvent, NodeId, SendOptions, StreamReader};
 use tokio::io::AsyncWriteExt;
 
+use crate::common::{monitor_exit, process_name};
 use crate::tally::{Kind, Tally, Ticket};
-use crate::{Outcome, SECOND, pass};
+use crate::{Outcome, SECOND};
 
 const SERVER: &str = "probe";
 const LISTENER: &str = "records";
@@ -46,10 +44,10 @@ pub(crate) struct Probe {
 impl Probe {
     /// Starts the machine's named server, and its receiver of streams.
     pub(crate) async fn start(&self, node: &Node) -> Outcome {
-        let options = StartOptions::default().name(name(SERVER));
+        let options = StartOptions::default().name(process_name(SERVER));
         node.start_server_with(options, AsyncServerProcess::of_async(self.clone())).await?;
 
-        let mut listener = node.listen_for_streams(name(LISTENER)).await?;
+        let mut listener = node.listen_for_streams(process_name(LISTENER)).await?;
         let probe = self.clone();
         tokio::spawn(async move {
             while let Some(stream) = listener.accept().await {
@@ -76,7 +74,7 @@ impl Probe {
         let ticket = self.tally().on_send(Kind::Direct(traffic), self.machine, &[receiver]);
         let on_reply = |()| self.on_arrival(ticket);
 
-        let server = node.server(ServerRef::<Self>::named(peer.id(), name(SERVER)));
+        let server = node.server(ServerRef::<Self>::named(peer.id(), process_name(SERVER)));
         let is_ok = match traffic {
             Direct::Message => node.send(peer.id(), &ticket, &SendOptions::default()).await.is_ok(),
             Direct::Cast => return server.cast(&ticket).await,
@@ -156,29 +154,10 @@ impl AsyncServer for Probe {
 
 async fn write_records(node: &Node, to: NodeId, ticket: Ticket) -> Outcome {
     let mut stream =
-        node.open_stream((to, name(LISTENER)), &ticket, CallOptions::default()).await?;
+        node.open_stream((to, process_name(LISTENER)), &ticket, CallOptions::default()).await?;
     for record in [RECORD; RECORDS] {
         stream.write_all(record).await?;
         stream.flush().await?;
     }
     Ok(stream.finish().await?)
-}
-
-/// Fails if the monitor blames the connection, or fires while its process still lives.
-async fn monitor_exit(node: &Node, peer: &Node) -> Outcome {
-    let process = peer.attach(SpawnOptions::default()).await?;
-    let mut monitor = node.monitor(process.id()).await?;
-    tokio::select! {
-        biased;
-        _ = monitor.down() => return Err("the process lives".into()),
-        () = pass(SECOND / 50) => drop(process),
-    }
-    match monitor.down().await.reason {
-        ExitReason::NoConnection => Err("the exit was missed".into()),
-        _ => Ok(()),
-    }
-}
-
-fn name(text: &str) -> ProcessName {
-    ProcessName::new(text).expect("a legal name")
 }

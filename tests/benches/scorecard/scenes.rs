@@ -6,7 +6,8 @@ use partisan_sim::services::Simulation;
 use partisan_tokio::Overflow;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 
-use crate::cluster::{Cluster, id};
+use crate::cluster::Cluster;
+use crate::common::{Overlay, id};
 use crate::probe::Direct;
 use crate::service::{HOSTS, Traffic, room_options};
 use crate::table::Figures;
@@ -27,15 +28,6 @@ pub(crate) struct Scene {
     /// The one-way latency, if it is not the simulator's default.
     pub(crate) latency: Option<Duration>,
     operation: Operation,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Overlay {
-    Mesh,
-    HyParView,
-    Scamp,
-    Star,
-    Static,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -118,19 +110,6 @@ pub(crate) fn all() -> Vec<Scene> {
         all.push(Scene { overlay, source, nodes, latency: Some(SECOND / 10), operation });
     }
     all
-}
-
-impl Overlay {
-    /// The name of its table below `config.manager`.
-    pub(crate) const fn table(self) -> &'static str {
-        match self {
-            Self::Mesh => "pluggable",
-            Self::HyParView => "hyparview",
-            Self::Scamp => "pluggable.strategy.scamp-v2",
-            Self::Star => "client-server",
-            Self::Static => "static",
-        }
-    }
 }
 
 impl Scene {
