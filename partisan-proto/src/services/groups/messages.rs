@@ -50,7 +50,8 @@ pub(super) enum MemberMessage {
     },
     /// The sender wants the values of these nodes.
     AskValuesOf(Vec<(NodeId, ValuesRequest)>),
-    /// The answer, which covers only the nodes for which the sender has newer values.
+    /// The answer, which covers only the nodes for which the sender has newer values. If there are none, it
+    /// lists the first node of the request without values. Servers before 0.1.12 then send no answer.
     ValuesOf(Vec<NodeValues>),
     /// A broadcast of the sender's values.
     NewValues(NodeValues),

@@ -395,7 +395,7 @@ impl GroupServer {
         self.resume_requests(cx, from);
     }
 
-    /// Answers a request for the values of several nodes, unless there are none or the same page may still be queued.
+    /// Answers a request for the values of several nodes, unless the same page may still be queued.
     pub(super) fn on_ask_values(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -408,7 +408,12 @@ impl GroupServer {
             return;
         }
 
-        let answers = self.values.answers(&self.records, requests);
+        let Some(&(node, asked)) = requests.first() else { return };
+        let mut answers = self.values.answers(&self.records, requests);
+        // The requester would take silence for a queued page, and ask no other server meanwhile.
+        if answers.is_empty() {
+            answers.push(NodeValues { node, asked, last: asked.after, values: Vec::new() });
+        }
         if let Some(longest) = answers.iter().max_by_key(|answer| answer.values.len()) {
             let page = (longest.node, longest.asked.after);
             let answer = MemberMessage::ValuesOf(answers).write();
