@@ -1,13 +1,16 @@
 //! Repair: fetches the changes and values that broadcasts have missed.
 //!
 //! A server asks the record's owner if the two are connected. Otherwise it asks its neighbors
-//! round-robin, about all owners in one message. It avoids asking an owner through a relay, because
-//! the relay may flood the request and every node may have the same gap. That is only the fallback
-//! for when a peer cannot serve the data, because it runs no group server or one before 0.1.3.
+//! round-robin. Each gap has its own turn, because the data of different owners can come from different
+//! sides. The requests that are due for one server share a message.
+//!
+//! A server avoids asking an owner through a relay, because the relay may flood the request and every
+//! node may have the same gap. That is only the fallback for when a peer cannot serve the data, because
+//! it runs no group server or one before 0.1.3.
 //!
 //! If the owner's answers bring no progress, the neighbors get every second request. After a minute without
 //! progress, the server warns. A request that is due is [not sent](super::fetches) while an earlier answer may
-//! be queued.
+//! be queued. If another server owes that answer, the request keeps its turn.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -42,8 +45,6 @@ const LONG_GAP: u64 = 64;
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     by_node: OrderedMap<NodeId, Gap>,
-    /// The neighbor that was asked last.
-    asked: Option<NodeId>,
 }
 
 /// The repair of one incomplete replica.
@@ -55,6 +56,8 @@ struct Gap {
     due: Instant,
     /// The requests since the last progress.
     attempts: u32,
+    /// The neighbor whose turn it was last.
+    asked: Option<NodeId>,
     /// When the gap opened, or last shrank.
     progress_at: Instant,
     /// When an answer or new values last advanced the replica, even if only by a first page.
@@ -120,11 +123,16 @@ impl Gap {
             wanted,
             due,
             attempts: 0,
+            asked: None,
             progress_at: now,
             advanced_at: None,
             preferred: None,
             is_overdue: false,
         }
+    }
+
+    fn backoff(&self) -> Duration {
+        (MIN_BACKOFF + (MIN_BACKOFF / 2).saturating_mul(self.attempts)).min(MAX_BACKOFF)
     }
 
     /// Whether requests have brought nothing for this long. The time alone could be a pause of this node.
@@ -217,10 +225,15 @@ impl GroupServer {
         }
 
         let has_peer_without_gossip = !self.topology.peers.keys().all(can_gossip);
-        let neighbor = next_in_turn(me, self.gaps.asked, self.neighbors(now).filter(can_gossip));
+        let neighbors = Vec::from_iter(self.neighbors(now).filter(can_gossip));
 
         for node in due {
-            let Some((subject, attempts)) = self.next_attempt(cx, node) else { continue };
+            let Some(subject) = self.missing_subject(node) else {
+                self.gaps.by_node.remove(&node);
+                continue;
+            };
+            let Some(&Gap { attempts, asked, .. }) = self.gaps.by_node.get(&node) else { continue };
+            let neighbor = next_in_turn(me, asked, neighbors.iter().copied());
             let can_others_serve =
                 subject == Subject::Changes(node) || self.records.can_gossip(node);
             let connected_owner = self.topology.is_settled(now, node).then_some(node);
@@ -241,13 +254,17 @@ impl GroupServer {
                     .then_some(node),
             };
 
+            let busy = to.and_then(|to| self.fetches.busy_server(now, to, subject));
+            let Some(gap) = self.gaps.by_node.get_mut(&node) else { continue };
+            gap.due = now + cx.rtt().exchange(gap.backoff());
+            // A request that another server holds up only probes that server, so it keeps its turn.
+            if busy.is_none() || busy == to {
+                gap.attempts = attempts.wrapping_add(1);
+                gap.asked = if to == neighbor { neighbor } else { asked };
+            }
             if let Some(to) = to {
                 by_responder.entry(to).or_default().push(subject);
             }
-        }
-
-        if neighbor.is_some_and(|neighbor| by_responder.contains_key(&neighbor)) {
-            self.gaps.asked = neighbor;
         }
         by_responder
     }
@@ -258,21 +275,9 @@ impl GroupServer {
         preferred.into_iter().chain([node]).find(|peer| self.topology.is_settled(now, *peer))
     }
 
-    /// Counts an attempt to repair a node's replica. Returns what is missing, and the number of earlier attempts.
-    /// Returns `None` and removes the gap if nothing is missing.
-    fn next_attempt(&mut self, cx: &ActorContext<'_>, node: NodeId) -> Option<(Subject, u32)> {
-        let mut subjects = [Subject::Changes(node), Subject::Values(node)].into_iter();
-        let Some(subject) = subjects.find(|subject| self.is_missing(*subject)) else {
-            self.gaps.by_node.remove(&node);
-            return None;
-        };
-
-        let gap = self.gaps.by_node.get_mut(&node)?;
-        let attempts = gap.attempts;
-        let backoff = MIN_BACKOFF + (MIN_BACKOFF / 2).saturating_mul(attempts);
-        gap.due = cx.now() + cx.rtt().exchange(backoff.min(MAX_BACKOFF));
-        gap.attempts = attempts.wrapping_add(1);
-        Some((subject, attempts))
+    /// What to request next of a node's replica, if anything is missing. Values need their changes first.
+    fn missing_subject(&self, node: NodeId) -> Option<Subject> {
+        [Subject::Changes(node), Subject::Values(node)].into_iter().find(|it| self.is_missing(*it))
     }
 
     /// Whether a gap lacks these changes or values.
