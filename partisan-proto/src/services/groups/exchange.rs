@@ -15,6 +15,7 @@ use super::fetches::{Answer, Subject};
 use super::messages::{MemberMessage, NodeValues};
 use super::notice::Notice;
 use super::records::Outcome;
+use super::repair::Hint;
 use super::roster::ROSTER_GROUP;
 use super::{GROUP_HANDLER, GroupNews, GroupServer, NEWS_HANDLER, RecordPart, RecordState};
 use crate::interface::{Broadcast, Dissemination};
@@ -453,7 +454,7 @@ impl GroupServer {
             let is_answer = true;
             self.send_heartbeats(cx, from, is_answer);
         }
-        self.repair(cx, Some(from));
+        self.repair(cx, Some(Hint { server: from, is_exhausted: false }));
     }
 
     /// Asks a server for everything that this one lacks, as soon as no answer in flight may bring that.
@@ -664,7 +665,7 @@ impl GroupServer {
         }
         self.resume_requests(cx, from);
         if has_new_changes {
-            self.repair(cx, Some(from));
+            self.repair(cx, Some(Hint { server: from, is_exhausted: !more }));
         }
     }
 

@@ -8,6 +8,9 @@
 //! node may have the same gap. That is only the fallback for when a peer cannot serve the data, because
 //! it runs no group server or one before 0.1.3.
 //!
+//! A server whose answer has brought progress is asked for the rest, but not for more changes once it has sent
+//! all that it has. If a record keeps changing, each answer of that server may trail the owner's broadcasts.
+//!
 //! If the owner's answers bring no progress, the neighbors get every second request. After a minute without
 //! progress, the server warns. A request that is due is [not sent](super::fetches) while an earlier answer may
 //! be queued. If another server owes that answer, the request keeps its turn.
@@ -67,6 +70,14 @@ struct Gap {
     preferred: Option<NodeId>,
     /// Whether it has been stuck for [`WARNING_TIMEOUT`]. The warning lasts until the gap closes.
     is_overdue: bool,
+}
+
+/// A server that has just shown that it knows more than this one did.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Hint {
+    pub(super) server: NodeId,
+    /// Whether it has just sent all the changes that it was asked for and has.
+    pub(super) is_exhausted: bool,
 }
 
 impl Gaps {
@@ -176,10 +187,9 @@ impl GroupServer {
         }
     }
 
-    /// Sends the requests that are due. `source` is a server that has just shown that it knows
-    /// more.
-    pub(super) fn repair(&mut self, cx: &mut ActorContext<'_>, source: Option<NodeId>) {
-        for (to, subjects) in self.due_requests(cx, source) {
+    /// Sends the requests that are due.
+    pub(super) fn repair(&mut self, cx: &mut ActorContext<'_>, hint: Option<Hint>) {
+        for (to, subjects) in self.due_requests(cx, hint) {
             self.request_missing(cx, to, subjects);
         }
         if !self.gaps.by_node.is_empty() {
@@ -205,11 +215,11 @@ impl GroupServer {
     }
 
     /// Chooses whom to ask about each gap that is due, and groups the requests by that node. It
-    /// prefers `source`, then the [best peer](Self::best_peer), then the next neighbor.
+    /// prefers the hint, then the [best peer](Self::best_peer), then the next neighbor.
     fn due_requests(
         &mut self,
         cx: &ActorContext<'_>,
-        source: Option<NodeId>,
+        hint: Option<Hint>,
     ) -> OrderedMap<NodeId, Vec<Subject>> {
         let me = cx.me().node;
         let now = cx.now();
@@ -217,10 +227,10 @@ impl GroupServer {
         let due: Vec<_> = due.collect();
         let mut by_responder = OrderedMap::<NodeId, Vec<Subject>>::new();
         let can_gossip = |node: &NodeId| self.records.can_gossip(*node);
-        let source = source.filter(can_gossip);
+        let hint = hint.filter(|hint| can_gossip(&hint.server));
         // Until its greeting a server may not know which releases its peers run, and would relay
         // needlessly.
-        if due.is_empty() || (source.is_none() && self.is_scheduled(Task::Greet)) {
+        if due.is_empty() || (hint.is_none() && self.is_scheduled(Task::Greet)) {
             return by_responder;
         }
 
@@ -240,7 +250,10 @@ impl GroupServer {
             let is_neighbors_turn =
                 neighbor.is_some() && attempts > MAX_ATTEMPTS_ALONE && attempts % 2 == 1;
             let best_peer = self.best_peer(now, node).filter(|_| !is_neighbors_turn);
-            let to = match (can_others_serve, source.or(best_peer), neighbor) {
+            let needs_fresh_server = subject == Subject::Changes(node) && neighbor.is_some();
+            let hinted =
+                hint.filter(|it| !(it.is_exhausted && needs_fresh_server)).map(|it| it.server);
+            let to = match (can_others_serve, hinted.or(best_peer), neighbor) {
                 // A server that is known to have the data.
                 (true, Some(server), _) => Some(server),
                 // The data may be stuck behind a peer that cannot gossip, so try the owner now and
@@ -334,9 +347,11 @@ impl GroupServer {
         let records = records.into_iter().map(|node| (node, Subject::Changes(node)));
         let values = values.into_iter().map(|(node, _)| (node, Subject::Values(node)));
         for (node, subject) in records.chain(values) {
-            // A few large values can fill several pages too.
-            let has_advanced = self.gaps.has_advanced_since(node, Instant::default());
-            if has_advanced || self.missing_versions(subject) >= Some(LONG_GAP) {
+            // A few large values can fill several pages too, and so can the values of many nodes.
+            let may_fill_page = self.missing_versions(subject) >= Some(LONG_GAP)
+                || (subject == Subject::Values(node)
+                    && self.gaps.has_advanced_since(node, Instant::default()));
+            if may_fill_page {
                 self.fetches.set_source(cx.now(), to, subject);
             }
         }
@@ -395,7 +410,7 @@ impl GroupServer {
             }
         }
         if has_progress {
-            self.repair(cx, Some(from));
+            self.repair(cx, Some(Hint { server: from, is_exhausted: false }));
         }
         self.resume_requests(cx, from);
     }
