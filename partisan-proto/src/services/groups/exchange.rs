@@ -729,9 +729,7 @@ impl GroupServer {
         if self.catch_up.is_none() && self.fetches.busy_server(now, from, subject).is_none() {
             self.send_request(cx, from, &[owner]);
         }
-        if self.fetches.busy_server(now, from, subject) == Some(from) {
-            self.fetches.set_source(now, from, subject);
-        }
+        self.fetches.set_source_if_asked(now, from, subject);
     }
 
     fn is_repeating_request(&self) -> bool {

@@ -8,7 +8,8 @@
 //!   comparison of no records, whose answer is empty. A server answers in FIFO order, so an answer to the
 //!   probe proves that nothing older is in flight. The deferred request follows at once.
 //! - The server that is sending a long record is its *source*. No other server is asked for that data
-//!   until the next page is overdue.
+//!   until the next page is overdue. The record's owner becomes the source only with its first page, so that
+//!   one that is cut off does not hold up a server that answers.
 //! - Servers of 0.1.1 send no empty answers. So a server before 0.1.3 gets no probes, and a request to it counts as
 //!   lost after a backoff. While the release of a silent server is unknown, the probes ask it for this node's own
 //!   heartbeat, which every release sends.
@@ -83,6 +84,13 @@ impl Fetches {
     /// Makes a server the source of some data, until it answers or its page is overdue.
     pub(super) fn set_source(&mut self, now: Instant, server: NodeId, subject: Subject) {
         self.sources.insert(subject, (server, now + self.page_timeout(server)));
+    }
+
+    /// Makes a server that has sent a page the source, if it has been asked for the next one.
+    pub(super) fn set_source_if_asked(&mut self, now: Instant, server: NodeId, subject: Subject) {
+        if self.busy_server(now, server, subject) == Some(server) {
+            self.set_source(now, server, subject);
+        }
     }
 
     pub(super) fn clear_source(&mut self, subject: Subject) {

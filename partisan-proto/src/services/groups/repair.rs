@@ -351,7 +351,9 @@ impl GroupServer {
             let may_fill_page = self.missing_versions(subject) >= Some(LONG_GAP)
                 || (subject == Subject::Values(node)
                     && self.gaps.has_advanced_since(node, Instant::default()));
-            if may_fill_page {
+            // Repeats go to a connected owner anyway. As the source, one that is cut off would only
+            // hold up the servers that answer.
+            if may_fill_page && to != node {
                 self.fetches.set_source(cx.now(), to, subject);
             }
         }
@@ -398,7 +400,7 @@ impl GroupServer {
             self.fetches.on_answer(cx.now(), from, self.release_of(from), answer);
         }
 
-        let mut has_progress = false;
+        let mut advanced = Vec::new();
         for values in all {
             let node = values.node;
             if self.apply_values(values) {
@@ -406,12 +408,13 @@ impl GroupServer {
                 self.gaps.on_progress(cx.now(), node, expects_more);
                 self.fetches.clear_source(Subject::Values(node));
                 self.fetches.cancel(from, Subject::Values(node));
-                has_progress = true;
+                advanced.push(Subject::Values(node));
             }
         }
-        if has_progress {
+        if !advanced.is_empty() {
             self.repair(cx, Some(Hint { server: from, is_exhausted: false }));
         }
+        advanced.into_iter().for_each(|it| self.fetches.set_source_if_asked(cx.now(), from, it));
         self.resume_requests(cx, from);
     }
 
