@@ -6,5 +6,6 @@ mod client_server;
 mod endpoints;
 mod followers;
 mod pools;
+mod repair;
 mod slow_links;
 mod slow_receivers;

@@ -5,6 +5,7 @@ mod earlier;
 mod members;
 mod names;
 mod outages;
+mod repairs;
 mod slow_links;
 mod snapshots;
 mod suspicions;
