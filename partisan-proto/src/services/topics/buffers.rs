@@ -6,19 +6,22 @@
 //!
 //! The server sends them when the reply arrives. They may then wait in its output queue, where a
 //! driver's later copies or a goodbye could overtake them. So those wait until the forwarders have
-//! confirmed them.
+//! confirmed them, or have ended. A confirmation can be lost, so the wait also ends when none has
+//! arrived for too long.
 
 use alloc::collections::VecDeque;
 
 use bytes::Bytes;
 
 use super::audiences::{Receiver, send, send_watermark};
-use super::messages::Stamp;
+use super::forwarder::PROGRESS_BYTES;
+use super::messages::{Batch, Stamp};
 use super::progress::{BYTES_PER_POLL, NODE_PATIENCE, POLL_INTERVAL};
-use super::{WhenFull, record};
+use super::{TopicName, WhenFull, record};
 use crate::interface::Lane;
 use crate::processes::ActorContext;
 use crate::types::ordered::OrderedMap;
+use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant, ProcessId};
 
 /// The most copies that are buffered for one node.
@@ -49,6 +52,7 @@ struct Buffer {
 /// One node's copy of a publication.
 #[derive(Debug)]
 struct BufferedCopy {
+    topic: TopicName,
     forwarder: ProcessId,
     lane: Lane,
     /// Its record. All copies of a long publication share the second part.
@@ -60,11 +64,24 @@ struct BufferedCopy {
 /// confirmation shows that all of them make progress.
 #[derive(Debug, Default)]
 struct Released {
-    /// The watermark that follows them, by server and feed.
-    watermarks: OrderedMap<(ProcessId, u64), u64>,
+    /// By server and feed.
+    feeds: OrderedMap<(ProcessId, u64), ReleasedFeed>,
     /// How long they may make no progress, before their confirmations count as lost.
     timeout: Duration,
     progress_at: Instant,
+}
+
+/// The released copies of one feed.
+#[derive(Debug)]
+struct ReleasedFeed {
+    topic: TopicName,
+    forwarder: ProcessId,
+    lane: Lane,
+    /// The watermark that follows them.
+    next: Stamp,
+    bytes: usize,
+    /// The length of the longest copy.
+    longest: usize,
 }
 
 impl RelayBuffers {
@@ -75,7 +92,7 @@ impl RelayBuffers {
     }
 
     pub(super) fn has_unconfirmed(&self) -> bool {
-        !self.released.watermarks.is_empty()
+        !self.released.feeds.is_empty()
     }
 
     pub(super) fn has_copies(&self, server: ProcessId) -> bool {
@@ -108,8 +125,16 @@ impl RelayBuffers {
     }
 
     /// Buffers a copy that [`RelayBuffers::accepts`] has accepted.
-    pub(super) fn push(&mut self, now: Instant, to: &Receiver, lane: Lane, parts: [Bytes; 2]) {
-        let copy = BufferedCopy { forwarder: to.process(), lane, parts, since: now };
+    pub(super) fn push(
+        &mut self,
+        now: Instant,
+        topic: &TopicName,
+        to: &Receiver,
+        lane: Lane,
+        parts: [Bytes; 2],
+    ) {
+        let topic = topic.clone();
+        let copy = BufferedCopy { topic, forwarder: to.process(), lane, parts, since: now };
         let buffer = self.by_server.entry(to.server).or_default();
         buffer.bytes += copy.len();
         buffer.copies.push_back(copy);
@@ -117,37 +142,56 @@ impl RelayBuffers {
 
     /// Sends the copies for a server, and a watermark behind those of each feed.
     pub(super) fn release(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
-        let Some(Buffer { copies, bytes }) = self.by_server.remove(&server) else { return };
+        let Some(Buffer { copies, .. }) = self.by_server.remove(&server) else { return };
         let released = &mut self.released;
-        if released.watermarks.is_empty() {
-            released.timeout = cx.rtt().scale(NODE_PATIENCE);
-        }
-        released.timeout += POLL_INTERVAL * bytes.div_ceil(BYTES_PER_POLL) as u32;
-        released.progress_at = cx.now();
-
-        let mut watermarks = OrderedMap::new();
-        for BufferedCopy { forwarder, lane, parts, .. } in copies {
+        for BufferedCopy { topic, forwarder, lane, parts, .. } in copies {
             let payload = Bytes::from(parts.concat());
             if let Some((stamp, _)) = record::take(&mut &payload[..]) {
                 let next = Stamp { number: stamp.number + 1, ..stamp };
-                watermarks.insert(stamp.feed, (forwarder, lane, next));
+                let new = ReleasedFeed { topic, forwarder, lane, next, bytes: 0, longest: 0 };
+                let feed = released.feeds.entry((server, stamp.feed)).or_insert(new);
+                feed.next = next;
+                feed.bytes += payload.len();
+                feed.longest = feed.longest.max(payload.len());
             }
             let relay = true;
             send(cx, forwarder, lane, relay, payload);
         }
-        for (forwarder, lane, next) in watermarks.values().copied() {
-            send_watermark(cx, forwarder, lane, next);
-            released.watermarks.insert((server, next.feed), next.number);
+        for feed in released.feeds_of(server) {
+            send_watermark(cx, feed.forwarder, feed.lane, feed.next);
         }
+        released.progress_at = cx.now();
+        released.update_timeout(cx.rtt());
     }
 
     /// Handles a forwarder's confirmation that a feed has reached `stamp`.
     pub(super) fn on_confirmed(&mut self, now: Instant, server: ProcessId, stamp: Stamp) {
-        let Released { watermarks, progress_at, .. } = &mut self.released;
-        let Some(&watermark) = watermarks.get(&(server, stamp.feed)) else { return };
+        let Released { feeds, progress_at, .. } = &mut self.released;
+        let Some(feed) = feeds.get(&(server, stamp.feed)) else { return };
         *progress_at = now;
-        if stamp.number >= watermark {
-            watermarks.remove(&(server, stamp.feed));
+        if stamp.number >= feed.next.number {
+            feeds.remove(&(server, stamp.feed));
+        }
+    }
+
+    /// Forgets the copies for the forwarders that a batch of a server's interests ends or replaces,
+    /// because those will never confirm them.
+    pub(super) fn on_batch(&mut self, server: ProcessId, batch: &Batch) {
+        if !self.contains(server) {
+            return;
+        }
+        let latest = OrderedMap::from_iter(batch.changes.iter().cloned());
+        let is_running = |topic: &TopicName, forwarder: ProcessId| {
+            latest.get(topic).is_none_or(|serial| *serial == Some(forwarder.serial))
+        };
+
+        let feeds = &mut self.released.feeds;
+        feeds.retain(|(to, _), feed| *to != server || is_running(&feed.topic, feed.forwarder));
+        let Some(buffer) = self.by_server.get_mut(&server) else { return };
+        buffer.copies.retain(|copy| is_running(&copy.topic, copy.forwarder));
+        buffer.bytes = buffer.copies.iter().map(BufferedCopy::len).sum();
+        if buffer.copies.is_empty() {
+            self.by_server.remove(&server);
         }
     }
 
@@ -164,16 +208,31 @@ impl RelayBuffers {
     }
 
     /// Forgets the servers that are gone, and the confirmations that are lost.
-    pub(super) fn prune(&mut self, now: Instant, is_present: impl Fn(ProcessId) -> bool) {
+    pub(super) fn prune(&mut self, now: Instant, rtt: Rtt, is_present: impl Fn(ProcessId) -> bool) {
         let is_overdue = self.released.is_overdue(now);
         self.by_server.retain(|server, _| is_present(*server));
-        self.released.watermarks.retain(|(server, _), _| is_present(*server) && !is_overdue);
+        self.released.feeds.retain(|(server, _), _| is_present(*server) && !is_overdue);
+        self.released.update_timeout(rtt);
     }
 }
 
 impl Released {
     fn contains(&self, server: ProcessId) -> bool {
-        self.watermarks.range((server, 0)..=(server, u64::MAX)).next().is_some()
+        self.feeds_of(server).next().is_some()
+    }
+
+    fn feeds_of(&self, server: ProcessId) -> impl Iterator<Item = &ReleasedFeed> {
+        self.feeds.range((server, 0)..=(server, u64::MAX)).map(|(_, feed)| feed)
+    }
+
+    /// Allows time for the bytes that can be sent before any forwarder has to confirm. It allows for
+    /// up to one full buffer in any case, so that a few feeds on a slow uplink do not time out.
+    fn update_timeout(&mut self, rtt: Rtt) {
+        let total: usize = self.feeds.values().map(|feed| feed.bytes).sum();
+        let unseen = self.feeds.values().map(|feed| feed.bytes.min(PROGRESS_BYTES + feed.longest));
+        let bytes = total.min(MAX_BYTES).max(unseen.sum());
+        self.timeout =
+            rtt.scale(NODE_PATIENCE) + POLL_INTERVAL * bytes.div_ceil(BYTES_PER_POLL) as u32;
     }
 
     fn is_overdue(&self, now: Instant) -> bool {

@@ -160,6 +160,10 @@
 //! publishers skip the node, and while its copies are being sent, within the process
 //! grace period. With a grace period under 1.7 s, nothing is buffered.
 //!
+//! Later copies for a node wait until its forwarders have confirmed the buffered ones, or have ended.
+//! Without any confirmation they wait 0.7 s, plus 0.1 s for each 32 KiB that is unconfirmed. Beyond
+//! 256 KiB, each forwarder's share counts only up to 16 KiB plus its longest copy.
+//!
 //! Actors and endpoints publish through their node's topic server, which judges progress only by
 //! acknowledgments. It may therefore skip a healthy node whose lane is congested with other
 //! traffic.

@@ -4,6 +4,7 @@ mod encoding;
 
 use alloc::string::ToString;
 use alloc::vec;
+use core::ops::Range;
 
 use super::TopicEvent::{Ended, Gap, Message, Missed};
 use super::absent::{Absence, Absent, Loss, MAX_ABSENT};
@@ -404,7 +405,7 @@ fn a_relay_buffer_is_bounded_and_later_copies_wait_for_the_confirmation_of_its_r
     let mut count = 0;
     while buffers.accepts(to, 100, true) {
         let parts = [publication(stamp(1, count), &count), Bytes::new()];
-        buffers.push(now, to, Lane::default(), parts);
+        buffers.push(now, &topic("t"), to, Lane::default(), parts);
         count += 1;
     }
     assert_eq!(count, 256);
@@ -419,6 +420,58 @@ fn a_relay_buffer_is_bounded_and_later_copies_wait_for_the_confirmation_of_its_r
     assert!(buffers.could_overtake(later, server), "progress extends the wait");
     buffers.on_confirmed(later, server, stamp(1, 256));
     assert!(buffers.is_empty());
+}
+
+/// Buffers copies of the topic "t" for the forwarder 5 on each of these nodes.
+fn fill_buffers(nodes: Range<u64>, count: u64, length: usize) -> RelayBuffers {
+    let mut audiences = Audiences::default();
+    nodes.for_each(|node| audiences.set(process(node, 1), topic("t"), Some(Serial(5))));
+    let mut buffers = RelayBuffers::default();
+    for number in 0..count {
+        let parts = [publication(stamp(1, number), &"x".repeat(length)), Bytes::new()];
+        for to in audiences.receivers(&topic("t")) {
+            buffers.push(Instant::ZERO, &topic("t"), to, Lane::default(), parts.clone());
+        }
+    }
+    buffers
+}
+
+#[test]
+fn the_copies_for_a_forwarder_that_has_ended_are_forgotten() {
+    let server = process(2, 1);
+    for is_released in [false, true] {
+        for (name, forwarder, is_kept) in
+            [("t", None, false), ("t", Some(6), false), ("t", Some(5), true), ("other", None, true)]
+        {
+            let mut buffers = fill_buffers(2..4, 1, 10);
+            if is_released {
+                Bench::new().step(|cx| buffers.release(cx, server));
+            }
+
+            let changes = vec![(topic(name), forwarder.map(Serial))];
+            buffers.on_batch(server, &Batch { after: 0, last: 1, has_more: false, changes });
+            assert_eq!([server, process(3, 1)].map(|it| buffers.contains(it)), [is_kept, true]);
+        }
+    }
+}
+
+#[test]
+fn a_lost_confirmation_is_awaited_only_for_the_bytes_that_could_precede_the_next_one() {
+    // Each case has ten nodes. The first few of them confirm.
+    for (count, length, confirming, millis) in
+        [(100, 2_400, 0, 1_500), (1, 240_000, 0, 8_100), (1, 240_000, 9, 1_500), (1, 10, 0, 800)]
+    {
+        let mut buffers = fill_buffers(0..10, count, length);
+        (0..10).for_each(|node| Bench::new().step(|cx| buffers.release(cx, process(node, 1))));
+        for node in 0..confirming {
+            buffers.on_confirmed(Instant::ZERO, process(node, 1), stamp(1, count));
+        }
+        buffers.prune(Instant::ZERO, Rtt::default(), |_| true);
+
+        let at = |it| Instant::ZERO + Duration::from_millis(it);
+        let waits = [millis - 1, millis].map(|it| buffers.could_overtake(at(it), process(9, 1)));
+        assert_eq!(waits, [true, false], "{count} of {length} bytes");
+    }
 }
 
 #[test]
@@ -542,7 +595,7 @@ impl SlowLink {
     }
 
     /// Returns the versions of the changes in the next batch.
-    fn send(&mut self) -> core::ops::Range<u64> {
+    fn send(&mut self) -> Range<u64> {
         let (batch, _) =
             self.peer.next_batch(Instant::ZERO, Rtt::default(), &self.interests).unwrap();
         batch.after..batch.last

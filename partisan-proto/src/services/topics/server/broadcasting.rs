@@ -342,6 +342,7 @@ impl TopicServer {
             && let Some((batch, policies)) = changes.after(peer.known.unwrap_or(0))
         {
             peer.on_batch(&batch);
+            self.buffers.on_batch(server, &batch);
             self.audiences.apply(server, batch, policies);
         }
     }

@@ -22,7 +22,9 @@ impl TopicServer {
         let receiver = receivers
             .find(|it| it.process() == copy.forwarder)
             .filter(|it| self.can_buffer(now, it, length));
-        receiver.map(|to| self.buffers.push(now, to, copy.lane, parts.clone())).is_some()
+        receiver
+            .map(|to| self.buffers.push(now, copy.topic, to, copy.lane, parts.clone()))
+            .is_some()
     }
 
     /// Keeps a driver from sending those copies of a draft at once that could overtake others.
@@ -53,7 +55,7 @@ impl TopicServer {
     /// Makes a leave or a shutdown wait for as long as publishers would wait without a buffer.
     pub(super) fn poll_buffers(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
-        self.buffers.prune(now, |server| self.peers.contains_key(&server));
+        self.buffers.prune(now, self.rtt, |server| self.peers.contains_key(&server));
 
         let mut has_released = false;
         let mut awaits_reply = false;

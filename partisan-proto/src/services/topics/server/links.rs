@@ -332,6 +332,7 @@ impl TopicServer {
             && link.known == Some(version)
             && details.as_ref().is_some_and(|sent| sent.digest != self.audiences.digest(cx.me()));
         if let Some(batch) = outcome.batch {
+            self.buffers.on_batch(server, &batch);
             self.audiences.apply(server, batch, details.unwrap_or_default().policies);
         }
 

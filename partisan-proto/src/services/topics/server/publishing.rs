@@ -234,7 +234,7 @@ impl TopicServer {
                 let head = Bytes::copy_from_slice(&record::head(stamp, length));
                 let event =
                     shared_event.get_or_insert_with(|| Bytes::copy_from_slice(&publication.event));
-                buffers.push(now, receiver, lane, [head, event.clone()]);
+                buffers.push(now, &publication.topic, receiver, lane, [head, event.clone()]);
             }
 
             progress.on_copy(way);
