@@ -10,7 +10,6 @@ pub(super) const DECLARATIONS: &[Declaration] =
 pub(crate) mod topics {
     use super::{Declaration, ServerName};
     use crate::interface::marked::Mark;
-    use crate::types::ProcessId;
 
     /// The name under which each node runs its [`TopicServer`](crate::processes::topics::TopicServer).
     pub const TOPIC_SERVER: &str = "partisan-topics";
@@ -29,13 +28,13 @@ pub(crate) mod topics {
         is_control_message: is_server_message,
         is_publication,
         is_own_publication: is_record,
-        is_flood_answer: is_search_answer,
+        is_flood_answer: is_report,
         ..Declaration::new(ServerName::Exact(TOPIC_SERVER))
     };
 
-    /// Whether a message answers the first round of a server, which is usually its flooded search.
-    fn is_search_answer(payload: &[u8]) -> bool {
-        matches!(SERVER_MARK.split::<(u8, ProcessId, u64)>(payload), Some(((REPORT, _, 1), _)))
+    /// Whether a message answers a round, which may have been flooded around a relay that hangs.
+    fn is_report(payload: &[u8]) -> bool {
+        matches!(SERVER_MARK.split::<u8>(payload), Some((REPORT, _)))
     }
 
     /// Whether an arbitrary message begins with a publication: a record that holds a marked event.
