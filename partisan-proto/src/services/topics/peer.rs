@@ -303,14 +303,26 @@ impl Peer {
             true => interests.first_changes(confirmed),
             false => interests.changes(confirmed),
         };
-        self.on_sent(changes.last);
+        self.on_sent(&changes);
         changes
     }
 
-    /// Records that the changes from the confirmed version up to `last` were sent.
-    pub(super) fn on_sent(&mut self, last: u64) {
-        self.repeated = self.awaits_changes().then_some(last);
-        self.sent = self.sent.max(last);
+    /// Records that these changes were sent. Large ones are never a retransmission, although they
+    /// may begin with a few that were sent before.
+    pub(super) fn on_sent(&mut self, changes: &Changes) {
+        self.repeated = (self.awaits_changes() && !changes.is_large()).then_some(changes.last);
+        self.sent = self.sent.max(changes.last);
+    }
+
+    /// Whether a peer that has this version got a retransmission, but not the changes after it.
+    pub(super) fn shows_loss(&self, known: Option<u64>) -> bool {
+        known > self.confirmed && known <= self.repeated && known < Some(self.sent)
+    }
+
+    /// Records that the last large round will not reach the peer.
+    pub(super) const fn on_round_lost(&mut self) {
+        self.sent = 0;
+        self.round_state.on_lost();
     }
 
     /// Handles a round for all servers that did not ask the peer. A peer that is behind on a slow

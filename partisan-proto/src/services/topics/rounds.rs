@@ -5,8 +5,12 @@
 //! [aggregated](super::aggregation) on their way back. A round is only an optimization: a server
 //! that it does not reach gets pairwise syncs.
 //!
-//! A large round is never repeated, because it may be queued on a slow link. For the same reason it
-//! times out only after twice the delay that this node's links have shown.
+//! A round follows the broadcast tree. If several servers miss it, the next one is flooded, which gets
+//! around a relay that hangs. Its answers return along the flood.
+//!
+//! A large round may be queued on a slow link, so it times out only after twice the delay that this
+//! node's links have shown, and the flood repeats only its first changes. If an answer shows that the
+//! round was lost, the rest follows: in another flood if it fits into one batch, and otherwise in syncs.
 //!
 //! A new server [sends first](super::search), while the others *hold* their syncs. Each answers its
 //! first round with an *offer* of its own interests. The next round confirms all offers at once,
@@ -247,6 +251,17 @@ impl RoundState {
 
     pub(super) const fn end_wait(&mut self) {
         self.asked_until = None;
+    }
+
+    /// Ends the wait, and counts the peer as having missed one round.
+    pub(super) const fn on_lost(&mut self) {
+        self.asked_until = None;
+        self.attempts = 1;
+    }
+
+    /// Whether the peer has missed a round, and has yet to answer a later one.
+    pub(super) const fn is_asked_again(&self) -> bool {
+        self.is_asked() && self.attempts > 1
     }
 
     pub(super) fn end_wait_if_due(&mut self, now: Instant) {

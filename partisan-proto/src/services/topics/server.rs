@@ -313,7 +313,7 @@ impl TopicServer {
         }
         self.send_search(cx);
         self.sync_all(cx);
-        self.send_receipt(cx);
+        self.send_receipt_if_due(cx);
         self.aggregation
             .take_due(cx.now())
             .into_iter()
@@ -405,7 +405,7 @@ impl TopicServer {
             // Send the receipt before the first publication. Otherwise its receivers would report a
             // needless gap.
             if self.rounds.pending_receipt.is_some() {
-                self.send_round(cx, None, Vec::new());
+                self.send_receipt(cx);
             }
             self.publish_all_queued(cx);
         }

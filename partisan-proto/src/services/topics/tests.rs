@@ -644,7 +644,7 @@ fn a_new_session_repeats_the_first_changes_at_once_and_the_rest_if_they_are_miss
 fn a_server_that_is_several_rounds_behind_gets_no_second_copy_of_them() {
     let mut link = SlowLink::new();
     let first = link.interests.changes(0).last;
-    link.peer.on_sent(first);
+    link.peer.on_sent(&link.interests.changes(0));
     let second = link.interests.changes(first);
     link.peer.on_round_for_others(&second);
 

@@ -1,6 +1,7 @@
 //! Topics: what subscribers receive, and when publishers wait.
 
 mod limits;
+mod lost_rounds;
 mod on_demand;
 mod relays;
 mod released_copies;

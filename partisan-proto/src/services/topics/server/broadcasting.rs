@@ -65,15 +65,21 @@ impl TopicServer {
         cx: &mut ActorContext<'_>,
         mut due: Vec<(u64, ProcessId)>,
     ) {
-        // Too few servers have missed a round for the next one to be flooded, so the broadcast tree
-        // could miss them again.
+        // The broadcast tree could miss a server again, so a few get syncs and many get a flood.
         let (missed, others): (Vec<_>, Vec<_>) = due.iter().partition(|(_, server)| {
             self.peers.get(server).is_some_and(|peer| peer.round_state.attempts() > 0)
         });
         let is_flooded = missed.len() >= MIN_ROUND_SIZE;
+        let interests = &self.subscriptions.interests;
+        let mut peers = missed.iter().filter_map(|(_, server)| self.peers.get(server));
+        let may_be_queued = is_flooded && peers.any(|peer| peer.awaits_large_changes(interests));
         if !is_flooded {
             missed.into_iter().for_each(|(_, server)| self.sync(cx, server));
             due = others;
+        } else if may_be_queued {
+            // Only the servers that lack the round are asked, so their answers need no aggregation,
+            // which could lead through the relay that has lost it.
+            due = missed;
         }
 
         due.sort_unstable();
@@ -95,14 +101,13 @@ impl TopicServer {
         }
 
         let Some(after) = after else { return };
-        let mut changes = self.subscriptions.interests.changes(after);
-        // The last round may only be queued, so the flood must be cheap. The rest follows its answers.
-        if is_flooded && changes.is_large() {
-            changes = self.subscriptions.interests.first_changes(after);
-        }
+        let changes = match may_be_queued {
+            true => self.subscriptions.interests.first_changes(after),
+            false => self.subscriptions.interests.changes(after),
+        };
         // The servers that are further ahead would not answer.
         let asked = &asked[..asked.partition_point(|(confirmed, _)| *confirmed <= changes.last)];
-        self.ask_in_round(cx, asked, changes);
+        self.ask_in_round(cx, asked, changes, is_flooded);
     }
 
     /// Sends a round that these servers must answer.
@@ -111,13 +116,14 @@ impl TopicServer {
         cx: &mut ActorContext<'_>,
         asked: &[(u64, ProcessId)],
         changes: Changes,
+        is_flooded: bool,
     ) {
         let mut is_repeat = true;
         for (_, server) in asked {
             let Some(peer) = self.peers.get_mut(server) else { continue };
             is_repeat &= peer.round_state.attempts() > 0;
             peer.round_state.on_asked(cx.now(), cx.rtt());
-            peer.on_sent(changes.last);
+            peer.on_sent(&changes);
         }
 
         let is_selective = is_repeat || SELECTIVE_ROUND_RATIO * asked.len() <= self.peers.len();
@@ -131,7 +137,7 @@ impl TopicServer {
                 self.peers.iter_mut().filter(|(it, _)| !self.discovery.is_direct(it.node));
             indirect.for_each(|(_, peer)| peer.on_round_for_others(&changes));
         }
-        self.send_round(cx, Some(changes), only);
+        self.send_round(cx, Some(changes), only, is_flooded);
         if !is_selective {
             self.rounds.last_for_all = self.rounds.last;
         }
@@ -162,29 +168,36 @@ impl TopicServer {
         for (server, peer) in &mut self.peers {
             if peer.can_use_round() && !self.discovery.is_direct(server.node) {
                 peer.round_state.on_asked(cx.now(), cx.rtt());
-                peer.on_sent(changes.last);
+                peer.on_sent(&changes);
             }
         }
 
         self.search = Search::Sent { round: self.rounds.last + 1, at: cx.now() };
-        self.send_round(cx, Some(changes), Vec::new());
+        let is_flooded = true;
+        self.send_round(cx, Some(changes), Vec::new(), is_flooded);
         self.rounds.last_for_all = self.rounds.last;
     }
 
     /// Confirms the offers that no later round has confirmed.
-    pub(super) fn send_receipt(&mut self, cx: &mut ActorContext<'_>) {
+    pub(super) fn send_receipt_if_due(&mut self, cx: &mut ActorContext<'_>) {
         if self.rounds.is_receipt_due(cx.now(), cx.rtt()) {
-            self.send_round(cx, None, Vec::new());
+            self.send_receipt(cx);
         }
+    }
+
+    pub(super) fn send_receipt(&mut self, cx: &mut ActorContext<'_>) {
+        let is_flooded = false;
+        self.send_round(cx, None, Vec::new(), is_flooded);
     }
 
     /// Broadcasts the next round, with the pending receipt if there is one. Without `changes` it
     /// needs no answer. If `only` is not empty, just those nodes answer.
-    pub(super) fn send_round(
+    fn send_round(
         &mut self,
         cx: &mut ActorContext<'_>,
         changes: Option<Changes>,
         only: Vec<NodeId>,
+        is_flooded: bool,
     ) {
         let last_for_all = self.rounds.last_for_all;
         let receipt = self.rounds.pending_receipt.take().map(|_| {
@@ -203,17 +216,18 @@ impl TopicServer {
         self.rounds.last += 1;
         let number = self.rounds.last;
         let is_large = changes.as_ref().is_some_and(Changes::is_large);
-        if let Some(Changes { last, .. }) = changes {
+        // The answers to a large round still show its delay after a flood has repeated its start.
+        if let Some(Changes { last, .. }) = changes
+            && (is_large || !is_flooded)
+        {
             self.rounds.large = is_large.then(|| LargeRound { number, last, sent_at: cx.now() });
         }
 
         // Flooding costs four times as much as the broadcast tree, but reaches the nodes that the
         // tree has missed.
-        let is_asked_again =
-            |peer: &Peer| peer.round_state.is_asked() && peer.round_state.attempts() > 1;
-        let has_missed =
-            self.peers.values().filter(|peer| is_asked_again(peer)).count() >= MIN_ROUND_SIZE;
-        let is_thorough = (has_missed && !is_large) || self.search.is_round(number);
+        let asked_again = self.peers.values().filter(|peer| peer.round_state.is_asked_again());
+        let has_missed = asked_again.count() >= MIN_ROUND_SIZE;
+        let is_thorough = is_flooded || (has_missed && !is_large);
         let spread = if is_thorough { Dissemination::Thorough } else { Dissemination::Unannounced };
 
         let has_all_changes = changes.as_ref().is_some_and(|changes| changes.can_apply_to(0));
@@ -402,6 +416,7 @@ impl TopicServer {
             return;
         }
 
+        let must_flood_rest = self.must_flood_rest(&link);
         let needs_answer = self.apply_sync(cx, &link, None, Some(details));
         if needs_answer {
             return self.sync(cx, server);
@@ -433,6 +448,24 @@ impl TopicServer {
         } else if has_offer {
             self.rounds.pending_receipt = Some(cx.now());
         }
+
+        // The others that the flood has asked get the rest too, because one flood serves them all.
+        if must_flood_rest {
+            let peers = self.peers.iter_mut();
+            let asked =
+                peers.filter(|(it, peer)| **it == server || peer.round_state.is_asked_again());
+            asked.for_each(|(_, peer)| peer.on_round_lost());
+        }
+    }
+
+    /// Whether an answer shows that a large round was lost, and one more flood would complete the
+    /// interests. A longer backlog gets syncs: the repeat may only have overtaken the round on a slow
+    /// link, where a flood of each batch would multiply the bytes.
+    fn must_flood_rest(&self, link: &Link) -> bool {
+        let Some(peer) = self.peers.get(&link.from) else { return false };
+        peer.round_state.is_asked_again()
+            && peer.shows_loss(link.known)
+            && !self.subscriptions.interests.changes(link.known.unwrap_or(0)).has_more
     }
 
     /// Applies a server's offered interests. If they are complete and their digest does not match,
@@ -488,6 +521,135 @@ impl TopicServer {
         if let Some((peer_epoch, epoch)) = own.pop() {
             let link = Link { from, epoch, peer_epoch, known: None, has_published };
             self.on_goodbye(cx, &link, Vec::new());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+    use crate::interface::{ProcessAct, Signal};
+    use crate::processes::Effect;
+    use crate::processes::behaviour::Caller;
+    use crate::processes::testing::{Bench, process};
+    use crate::services::topics::messages::FIRST_EPOCH;
+    use crate::services::topics::{TopicName, TopicReply};
+    use crate::types::{Instance, Serial};
+
+    const PEERS: [ProcessId; 4] = [process(2, 1), process(3, 1), process(4, 1), process(5, 1)];
+    /// How many of the topics below fit into a repeat.
+    const FIRST: u64 = 5;
+
+    /// A server whose peers are up to date, and not directly connected.
+    struct Scene {
+        server: TopicServer,
+        bench: Bench,
+    }
+
+    impl Scene {
+        fn new() -> Self {
+            let mut server = TopicServer::default();
+            for id in PEERS {
+                let mut peer = Peer::new(server.epochs.current());
+                peer.on_peer_epoch(FIRST_EPOCH + 1);
+                peer.confirmed = Some(0);
+                server.peers.insert(id, peer);
+            }
+            Self { server, bench: Bench::new() }
+        }
+
+        fn subscribe(&mut self, count: usize) {
+            let interests = &mut self.server.subscriptions.interests;
+            for _ in 0..count {
+                let name = TopicName::new(&format!("{:100}", interests.version)).unwrap();
+                interests.add(name, Serial(7));
+            }
+            self.bench.step(|cx| self.server.sync_all(cx));
+        }
+
+        fn time_out(&mut self) {
+            self.server.peers.values_mut().for_each(|peer| peer.round_state.end_wait());
+            self.bench.step(|cx| self.server.sync_all(cx));
+        }
+
+        /// The first peer answers a round, and has the interests up to `known`.
+        fn answer(&mut self, round: u64, known: u64) {
+            let from = PEERS[0];
+            let (peer_epoch, epoch) = self.server.peers[&from].epochs();
+            let link = Link { from, epoch, peer_epoch, known: Some(known), has_published: false };
+            let answers = [Answer { link, digest: 0, offer: None }].into();
+            let report = Report { to: Bench::ME, round, answers };
+            self.bench.step(|cx| self.server.on_report(cx, from.node, 0, report));
+        }
+
+        /// Takes what was sent: how it spreads, or `None` for a sync, and its last version.
+        fn sent(&mut self) -> Vec<(Option<Dissemination>, u64)> {
+            let describe = |effect| match effect {
+                Effect::Broadcast(it) => match ServerMessage::read(&it.payload)? {
+                    ServerMessage::Round(round) => {
+                        Some((Some(Dissemination::of(&it.key)), round.changes?.last))
+                    }
+                    _ => None,
+                },
+                Effect::Send(it) => match ServerMessage::read(&it.payload)? {
+                    ServerMessage::SyncWith(_, batch, _) => Some((None, batch?.last)),
+                    _ => None,
+                },
+                _ => None,
+            };
+            self.bench.effects.drain(..).filter_map(describe).collect()
+        }
+    }
+
+    const TREE: Option<Dissemination> = Some(Dissemination::Unannounced);
+    const FLOOD: Option<Dissemination> = Some(Dissemination::Thorough);
+
+    #[test]
+    fn a_peer_that_becomes_a_neighbor_gets_a_sync_without_waiting_for_its_round() {
+        let mut scene = Scene::new();
+        scene.subscribe(50);
+        assert_eq!(scene.sent(), [(TREE, 50)]);
+
+        let Scene { server, bench } = &mut scene;
+        let instance = Instance { node: PEERS[0].node, incarnation: PEERS[0].birth };
+        bench.step(|cx| server.discovery.on_node_up(cx, instance));
+        let Some(Effect::Act(ProcessAct::Call { number, .. })) = bench.effects.pop() else {
+            panic!("the node is not asked for its server");
+        };
+        let result = Ok(Caller::write(&TopicReply::Server(PEERS[0])).unwrap());
+        server.discovery.on_answer(&Signal::Answer { number, result });
+        bench.step(|cx| server.sync_all(cx));
+        assert_eq!(scene.sent(), [(None, FIRST)]);
+    }
+
+    #[test]
+    fn the_flood_after_a_small_round_has_the_whole_batch_and_a_late_answer_does_not_repeat_it() {
+        let mut scene = Scene::new();
+        scene.subscribe(1);
+        scene.subscribe(49);
+        scene.time_out();
+        assert_eq!(scene.sent(), [(TREE, 1), (FLOOD, 50)]);
+
+        scene.answer(1, 1);
+        assert_eq!(scene.sent(), [(None, 1 + FIRST)]);
+    }
+
+    #[test]
+    fn a_large_round_is_flooded_only_if_an_answer_shows_its_loss_and_it_is_the_last() {
+        // A full batch that follows the repeat ends at version 288.
+        for (topics, known, next) in
+            [(50, 50, None), (50, FIRST, Some((FLOOD, 50))), (400, FIRST, Some((None, 288)))]
+        {
+            let mut scene = Scene::new();
+            scene.subscribe(topics);
+            scene.sent();
+            scene.time_out();
+            assert_eq!(scene.sent(), [(FLOOD, FIRST)]);
+
+            scene.answer(2, known);
+            assert_eq!(scene.sent(), next.as_slice(), "{known} of {topics}");
         }
     }
 }

@@ -247,7 +247,8 @@ impl TopicServer {
             is_delayed |= peer.round_state.delays_next();
             if peer.is_due(now, interests) {
                 let is_indirect = peer.can_use_round() && !self.discovery.is_direct(server.node);
-                match is_indirect && !peer.awaits_large_changes(interests) {
+                let has_missed = peer.round_state.attempts() > 0;
+                match is_indirect && (has_missed || !peer.awaits_large_changes(interests)) {
                     true => indirect.push((peer.confirmed.unwrap_or(0), *server)),
                     false => pairwise.push(*server),
                 }
