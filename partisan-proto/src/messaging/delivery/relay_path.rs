@@ -17,11 +17,16 @@
 //!   all at once would overflow a slow path. Only retransmissions count in this phase, because a
 //!   message for an unregistered name is missing too, and says nothing about the path.
 //! - **After an overflow,** all messages count. The window halves for each drop that a relay has
-//!   reported, and grows while acknowledgements are prompt. A relay also reports a message that it had
-//!   to flood, so the reports count only when a message turns out to be missing. The first one counts
-//!   only if a channel has more than [`SEND_QUEUE_BYTES`] in flight.
+//!   reported, and grows by a quarter with each round trip. A relay also reports a message that it had
+//!   to flood, so the reports count only when a message turns out to be
+//!   missing. The first one counts only if a channel has more than [`SEND_QUEUE_BYTES`] in flight.
+//!
+//! A long path needs a window beyond one send queue, but on a slow path that would overflow the queue.
+//! Acknowledgements are late on both. So the window grows that far only while little of it waits in
+//! queues, which the sender estimates from the [`BaseDelay`], as in TCP Vegas.
 
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::ops::Range;
 
 use bytes::Bytes;
@@ -40,6 +45,9 @@ const PROBE_RECEIVER: ProcessAt = ProcessAt { birth: Incarnation::NONE, serial: 
 const MAX_PROBES: usize = 1 << 10;
 /// The default size of a send queue, in bytes.
 const SEND_QUEUE_BYTES: usize = 1 << 20;
+/// The window exceeds one send queue only while fewer of its bytes wait in queues. The rest of the queue
+/// takes what the window grows by until the sender sees the delay.
+const MAX_WAITING_BYTES: usize = SEND_QUEUE_BYTES / 2;
 /// A message of at most this size need not wait for the congestion window, so that a large one does
 /// not delay other lanes.
 pub(super) const MAX_SMALL_BYTES: usize = 4 << 10;
@@ -67,8 +75,8 @@ pub(super) struct RelayPath {
     probes: OrderedMap<u64, (LaneIndex, Instant)>,
     /// When the last acknowledgement arrived.
     heard_at: Instant,
-    /// The shortest time from a message to its acknowledgement.
-    min_delay: Duration,
+    /// `None` until a message is acknowledged, and again after each overflow.
+    base_delay: Option<BaseDelay>,
     /// When the last message was sent.
     pub(super) used_at: Instant,
 }
@@ -83,6 +91,17 @@ struct Queued {
     probe_at: Instant,
     bytes: usize,
     is_retransmission: bool,
+}
+
+/// The time from a message to its acknowledgement if it waits in no queue.
+///
+/// Of two samples, the greater is the better. Size comes first, because each relay receives a whole
+/// message before it forwards it, so large messages would seem to wait if small ones set the standard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct BaseDelay {
+    /// The binary logarithm of the message's size.
+    size_class: Option<u32>,
+    delay: Reverse<Duration>,
 }
 
 #[derive(Debug, Default, Hash)]
@@ -104,7 +123,7 @@ impl RelayPath {
             lanes: OrderedMap::new(),
             probes: OrderedMap::new(),
             heard_at: Instant::ZERO,
-            min_delay: Duration::MAX,
+            base_delay: None,
             used_at: Instant::ZERO,
         }
     }
@@ -166,17 +185,13 @@ impl RelayPath {
         let Some(Queued { sent_at, probe_at, bytes, .. }) = self.queued.remove(&sequence) else {
             return;
         };
-        let delay = self.heard_at.since(sent_at);
-        if self.heard_at >= sent_at {
-            self.min_delay = self.min_delay.min(delay);
-        }
         let Some(window) = &mut self.max_bytes else { return };
 
-        // On a slow path, a window beyond one send queue would only overflow that queue. On a long
-        // path the answers are late too, but their delay does not grow with the window.
         let is_prompt = (sent_at..probe_at).contains(&self.heard_at);
-        let is_long = !self.has_overflowed && delay / 2 < self.min_delay;
-        let max = if is_prompt || is_long { usize::MAX } else { SEND_QUEUE_BYTES.max(*window) };
+        let delay = self.heard_at.since(sent_at);
+        let waiting_bytes = self.base_delay.map_or(0, |base| base.waiting_bytes(*window, delay));
+        let can_exceed_queue = is_prompt || waiting_bytes < MAX_WAITING_BYTES;
+        let max = if can_exceed_queue { usize::MAX } else { SEND_QUEUE_BYTES.max(*window) };
         let growth = if self.has_overflowed { bytes / WINDOW_GROWTH_RATIO } else { bytes };
         *window = window.saturating_add(growth).min(max);
     }
@@ -187,6 +202,8 @@ impl RelayPath {
         if let Some(window) = self.max_bytes_after_drops.take() {
             self.max_bytes = Some(window);
             self.has_overflowed = true;
+            // A relay also drops messages when its path breaks, and the next path may be longer.
+            self.base_delay = None;
         } else if !self.has_overflowed {
             self.max_bytes = Some(MIN_WINDOW_BYTES);
         }
@@ -209,15 +226,17 @@ impl RelayPath {
     /// Handles an acknowledgement. Returns whether it answers a probe.
     pub(super) fn on_acknowledgement(&mut self, now: Instant, ack: &Acknowledgement) -> bool {
         self.heard_at = now;
-        if self.probes.is_empty() {
-            return false;
-        }
 
         let rejected = ack.newest.iter().filter(|(place, _)| *place == NO_RECEIVER);
         let rejected = rejected.map(|(_, sequence)| (*sequence, *sequence));
         let ranges = ack.also.iter().copied().chain([(0, ack.upto)]).chain(rejected);
         let mut is_answer = false;
         for (first, last) in ranges.filter(|(first, last)| first <= last) {
+            // The acknowledgement of a retransmission may be meant for its original (Karn's rule).
+            let acked = self.queued.range(first..=last).filter(|(_, it)| !it.is_retransmission);
+            let best = acked.map(|(_, it)| BaseDelay::of(it, now)).max();
+            self.base_delay = self.base_delay.max(best);
+
             for (_, (lane, sent_at)) in self.probes.range(first..=last) {
                 let lane = self.lanes.entry(*lane).or_default();
                 lane.passed_before = lane.passed_before.max(*sent_at);
@@ -270,6 +289,20 @@ impl RelayPath {
 impl Queued {
     fn lanes(&self) -> impl Iterator<Item = LaneIndex> {
         self.lanes.clone().map(|lane| (self.channel, lane))
+    }
+}
+
+impl BaseDelay {
+    fn of(message: &Queued, acked_at: Instant) -> Self {
+        let size_class = message.bytes.checked_ilog2();
+        Self { size_class, delay: Reverse(acked_at.since(message.sent_at)) }
+    }
+
+    /// How many bytes of a full window wait in queues, if a message takes `delay`.
+    fn waiting_bytes(self, window: usize, delay: Duration) -> usize {
+        let waited = delay.saturating_sub(self.delay.0);
+        let bytes = (window as u128 * waited.as_nanos()).checked_div(delay.as_nanos());
+        bytes.unwrap_or(0) as usize
     }
 }
 
@@ -357,6 +390,23 @@ mod tests {
             let newest = Bounded::from_first([(NO_RECEIVER, probe)]);
             let ack = Acknowledgement { upto: 0, also: Bounded::default(), newest };
             self.path.on_acknowledgement(at(millis), &ack)
+        }
+
+        /// Acknowledges one message. Returns by how much the window grows.
+        fn acknowledge(&mut self, millis: u64, message: u64) -> usize {
+            let before = self.path.max_bytes.unwrap_or(0);
+            let also = Bounded::from_first([(message, message)]);
+            let ack = Acknowledgement { upto: 0, also, newest: Bounded::default() };
+            self.path.on_acknowledgement(at(millis), &ack);
+            self.path.on_completed(message);
+            self.path.max_bytes.unwrap_or(0) - before
+        }
+
+        /// Sends a message that is acknowledged at the end of a span of milliseconds. Returns by how
+        /// much the window grows.
+        fn round_trip(&mut self, span: Range<u64>, bytes: usize) -> usize {
+            let message = self.send(span.start, NARROW, bytes);
+            self.acknowledge(span.end, message)
         }
 
         /// The times of the probes in a span of milliseconds.
@@ -481,14 +531,12 @@ mod tests {
     }
 
     #[test]
-    fn slow_start_exceeds_one_send_queue_only_while_the_delay_has_not_doubled() {
-        for (millis, growth) in [(9_999, 1 << 20), (10_000, 0)] {
+    fn slow_start_exceeds_one_send_queue_only_while_little_of_it_waits() {
+        // The first acknowledgement raises the window to 1,152 KiB.
+        for (millis, growth) in [(8_999, 1 << 20), (9_000, 0)] {
             let (mut sender, messages) = overflowed(0);
-            for (millis, message) in [(5_000, messages[1]), (millis, messages[2])] {
-                sender.reject(millis, u64::MAX);
-                sender.path.on_completed(message);
-            }
-            assert_eq!(sender.path.max_bytes, Some(MIN_WINDOW_BYTES + (1 << 20) + growth));
+            sender.acknowledge(5_000, messages[1]);
+            assert_eq!(sender.acknowledge(millis, messages[2]), growth);
         }
     }
 
@@ -500,13 +548,50 @@ mod tests {
     }
 
     #[test]
-    fn only_prompt_answers_raise_the_window_beyond_one_send_queue() {
-        for (millis, growth) in [(499, 256 << 10), (500, 0)] {
-            let (mut sender, messages) = overflowed(2);
-            sender.reject(millis, u64::MAX);
-            sender.path.on_completed(messages[1]);
-            assert_eq!(sender.path.max_bytes, Some(SEND_QUEUE_BYTES + growth));
+    fn prompt_answers_raise_the_window_beyond_one_send_queue() {
+        for (millis, growth) in [(1_499, 256 << 10), (1_500, 0)] {
+            let (mut sender, _) = overflowed(2);
+            sender.round_trip(0..10, 1 << 20);
+            assert_eq!(sender.round_trip(1_000..millis, 1 << 20), growth);
         }
+    }
+
+    #[test]
+    fn late_answers_raise_the_window_beyond_one_send_queue_only_while_little_of_it_waits() {
+        // The first acknowledgement raises the window to 1,280 KiB.
+        for (millis, growth) in [(1_999, 256 << 10), (2_000, 0)] {
+            let (mut sender, _) = overflowed(2);
+            assert_eq!(sender.round_trip(0..600, 1 << 20), 256 << 10);
+            assert_eq!(sender.round_trip(1_000..millis, 1 << 20), growth);
+        }
+    }
+
+    #[test]
+    fn an_overflow_forgets_the_delay_of_the_former_path() {
+        let (mut sender, messages) = overflowed(1);
+        sender.acknowledge(10, messages[1]);
+        sender.path.on_dropped();
+        sender.path.on_abandoned(messages[2]);
+        assert_eq!(sender.round_trip(1_000..2_000, 1 << 20), 256 << 10);
+    }
+
+    #[test]
+    fn small_messages_do_not_make_large_ones_seem_to_wait() {
+        let (mut sender, _) = overflowed(2);
+        for millis in [0, 2_000] {
+            sender.round_trip(millis..millis + 500, 100);
+            assert_eq!(sender.round_trip(millis..millis + 1_500, 1 << 20), 256 << 10);
+        }
+    }
+
+    #[test]
+    fn retransmitted_and_expired_messages_do_not_make_others_seem_to_wait() {
+        let (mut sender, [missing, expired, ..]) = overflowed(2);
+        let is_retransmission = true;
+        sender.path.on_sent(at(0), &sender.config, missing, NARROW, 1 << 20, is_retransmission);
+        sender.acknowledge(10, missing);
+        sender.path.on_completed(expired);
+        assert_eq!(sender.round_trip(1_000..2_000, 1 << 20), 256 << 10);
     }
 
     #[test]

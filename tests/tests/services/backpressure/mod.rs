@@ -4,6 +4,7 @@ mod blocked_senders;
 mod endpoint;
 mod fairness;
 mod limited_link;
+mod long_paths;
 mod memory;
 mod repeats;
 mod slow_receivers;
