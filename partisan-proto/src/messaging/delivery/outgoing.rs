@@ -620,7 +620,8 @@ impl Outgoing {
             if let Some((connection, sent_at)) = message.sent.take() {
                 self.in_flight.remove(sent_at, sequence);
                 self.relayed -= usize::from(connection.is_none());
-                self.path.iter_mut().for_each(|path| path.on_abandoned(sequence));
+                let bytes = message.payload.len();
+                self.path.iter_mut().for_each(|path| path.on_abandoned(sequence, bytes));
             }
             self.unsent.insert(sequence);
         }

@@ -18,7 +18,7 @@
 //!   message for an unregistered name is missing too, and says nothing about the path.
 //! - **After an overflow,** all messages count. The window halves for each drop that a relay has
 //!   reported, and grows by a quarter with each round trip. A relay also reports a message that it had
-//!   to flood, so the reports count only when a message turns out to be
+//!   to flood, so the reports count only when a message of more than [`MAX_SMALL_BYTES`] turns out to be
 //!   missing. The first one counts only if a channel has more than [`SEND_QUEUE_BYTES`] in flight.
 //!
 //! A long path needs a window beyond one send queue, but on a slow path that would overflow the queue.
@@ -196,10 +196,11 @@ impl RelayPath {
         *window = window.saturating_add(growth).min(max);
     }
 
-    /// Handles a message that will be retransmitted.
-    pub(super) fn on_abandoned(&mut self, sequence: u64) {
+    /// Handles a message of this size that will be retransmitted.
+    pub(super) fn on_abandoned(&mut self, sequence: u64, bytes: usize) {
         self.queued.remove(&sequence);
-        if let Some(window) = self.max_bytes_after_drops.take() {
+        // One large message can fill a queue, which then drops small ones. No window prevents that.
+        if let Some(window) = self.max_bytes_after_drops.take_if(|_| bytes > MAX_SMALL_BYTES) {
             self.max_bytes = Some(window);
             self.has_overflowed = true;
             // A relay also drops messages when its path breaks, and the next path may be longer.
@@ -500,7 +501,7 @@ mod tests {
         let messages = [(); 4].map(|()| sender.send(0, NARROW, 1 << 20));
         (0..drops).for_each(|_| sender.path.on_dropped());
         assert!(sender.path.has_room_for_all(), "the relay may have flooded them");
-        sender.path.on_abandoned(messages[0]);
+        sender.path.on_abandoned(messages[0], 1 << 20);
         (sender, messages)
     }
 
@@ -515,8 +516,20 @@ mod tests {
         let mut sender = Sender::new();
         let [first, ..] = [(); 4].map(|()| sender.send(0, NARROW, SEND_QUEUE_BYTES / 4));
         sender.path.on_dropped();
-        sender.path.on_abandoned(first);
+        sender.path.on_abandoned(first, SEND_QUEUE_BYTES / 4);
         assert!(!sender.path.has_overflowed && sender.path.has_room_for_all());
+    }
+
+    #[test]
+    fn a_drop_is_no_overflow_if_only_small_messages_are_missing() {
+        for (bytes, is_overflow) in [(MAX_SMALL_BYTES, false), (MAX_SMALL_BYTES + 1, true)] {
+            let mut sender = Sender::new();
+            sender.send(0, NARROW, 2 * SEND_QUEUE_BYTES);
+            let missing = sender.send(0, NARROW, bytes);
+            sender.path.on_dropped();
+            sender.path.on_abandoned(missing, bytes);
+            assert_eq!(sender.path.has_overflowed, is_overflow);
+        }
     }
 
     #[test]
@@ -571,7 +584,7 @@ mod tests {
         let (mut sender, messages) = overflowed(1);
         sender.acknowledge(10, messages[1]);
         sender.path.on_dropped();
-        sender.path.on_abandoned(messages[2]);
+        sender.path.on_abandoned(messages[2], 1 << 20);
         assert_eq!(sender.round_trip(1_000..2_000, 1 << 20), 256 << 10);
     }
 

@@ -41,6 +41,7 @@ const STREAM: Stream = Stream {
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
+    None,
     /// This node stalls.
     Pause(usize, Duration),
     /// The connections from this node to the next one break.
@@ -78,6 +79,13 @@ fn a_relayed_stream_catches_up_whatever_its_messages_and_its_path() {
 #[ignore = "long tier"]
 fn a_relayed_stream_catches_up_on_a_path_that_has_become_longer() {
     assert_catches_up(Stream { latency: ms(5), ..STREAM }, Fault::Detour(STREAM.latency));
+}
+
+#[test]
+#[ignore = "long tier"]
+fn small_relayed_messages_that_are_dropped_behind_huge_ones_do_not_slow_those_down() {
+    let stream = Stream { size: 1_500_000, rate: 2_000_000, has_heartbeats: true, ..STREAM };
+    assert_catches_up(stream, Fault::None);
 }
 
 #[test]
@@ -189,6 +197,7 @@ async fn inject(simulation: Simulation, fault: Fault, hops: usize) {
 
     pass(3 * SECOND + ms(simulation.seed() % 10 * 70)).await;
     match fault {
+        Fault::None => {}
         Fault::Pause(node, span) => pause(node, span).await,
         Fault::Reset(node) => network.reset(id(node), id(node + 1)),
         Fault::Detour(latency) => {
