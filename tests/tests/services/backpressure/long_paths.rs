@@ -85,7 +85,13 @@ fn a_relayed_stream_catches_up_on_a_path_that_has_become_longer() {
 #[ignore = "long tier"]
 fn small_relayed_messages_that_are_dropped_behind_huge_ones_do_not_slow_those_down() {
     let stream = Stream { size: 1_500_000, rate: 2_000_000, has_heartbeats: true, ..STREAM };
-    assert_catches_up(stream, Fault::None);
+    sweep(async |simulation| {
+        // One such message needs over two seconds on an idle path.
+        let (delays, _) = run(&simulation, stream, Fault::None).await?;
+        let slowest = delays.into_iter().max();
+        assert!(slowest < Some(10 * SECOND), "{slowest:?}");
+        Ok(())
+    });
 }
 
 #[test]
@@ -95,9 +101,10 @@ fn a_relayed_stream_does_not_keep_overflowing_a_long_path_that_is_too_slow_for_i
         let fault = Fault::Throttle(2_300_000, 2 * DURATION);
         let (delays, retransmitted) = run(&simulation, STREAM, fault).await?;
 
-        // The link needs five seconds more than the stream.
+        // The link needs five seconds more than the stream, and its first overflow costs up to ten
+        // round trips.
         let last = delays[delays.len() - 1];
-        assert!(last < 10 * SECOND && retransmitted < 30, "{last:?}, {retransmitted}");
+        assert!(last < 12 * SECOND && retransmitted < 30, "{last:?}, {retransmitted}");
         Ok(())
     });
 }
