@@ -43,6 +43,12 @@ pub(crate) struct State {
     figures: Figures,
 }
 
+/// A part of a machine's start. Dropping it records its time, so a part that hangs counts too.
+pub(crate) struct Starting<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) since: Instant,
+}
+
 pub(crate) async fn play(scene: Scene, simulation: Simulation) -> Outcome<Figures> {
     let tallies = scene.loads.iter().map(|_| Tally::default()).collect();
     let cluster = Arc::new(Cluster {
@@ -180,9 +186,8 @@ impl Cluster {
                 .run()
         });
         let readiness = async {
+            let _starting = Starting { cluster: &self, since: started };
             await_ready(&node).await;
-            let figures = &mut self.state().figures;
-            figures.ready = figures.ready.max(started.elapsed());
             Ok(())
         };
         let stopping = service.stopping();
@@ -232,6 +237,13 @@ impl Cluster {
             lines.push(format!("config.manager.{table} = {{}}"));
         }
         lines.join("\n")
+    }
+}
+
+impl Drop for Starting<'_> {
+    fn drop(&mut self) {
+        let figures = &mut self.cluster.state().figures;
+        figures.ready = figures.ready.max(self.since.elapsed());
     }
 }
 

@@ -12,7 +12,7 @@ pub(crate) type Run = Result<Figures, String>;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Figures {
     pub(crate) loads: Vec<LoadFigures>,
-    /// The longest time from a node's start to its readiness.
+    /// The longest time from a node's start until it was ready, and had opened its receivers.
     pub(crate) ready: Duration,
     /// The longest graceful shutdown.
     pub(crate) stop: Duration,
@@ -44,8 +44,8 @@ pub(crate) enum Value {
 
 /// The figures in which the second run is clearly worse than the first.
 ///
-/// Losses are judged first, because an item that arrives instead of being lost can add a failure,
-/// time or bytes.
+/// Losses are judged first. A failure that replaces a loss is no harm, and items that arrive instead
+/// of being lost can add time and bytes.
 pub(crate) fn worse(before: &Figures, after: &Figures, latency: Duration) -> Vec<Difference> {
     let mut worse = Vec::new();
     let mut judge = |figure: String, before: Value, after: Value| {
@@ -58,13 +58,15 @@ pub(crate) fn worse(before: &Figures, after: &Figures, latency: Duration) -> Vec
     for (number, (before, after)) in before.loads.iter().zip(&after.loads).enumerate() {
         let name = |figure| format!("load-{number}-{figure}");
         judge(name("lost"), Value::Count(before.lost), Value::Count(after.lost));
-        if after.lost >= before.lost {
+        let missed_before = Value::Count(before.lost + before.failed);
+        let missed_after = Value::Count(after.lost + after.failed);
+        if missed_after > missed_before {
             judge(name("failed"), Value::Count(before.failed), Value::Count(after.failed));
         }
-        if after.lost >= before.lost && after.failed >= before.failed {
-            judge(name("delay"), Value::Time(before.delay), Value::Time(after.delay));
-        } else {
+        if missed_before > missed_after.tolerated(latency) {
             has_delivered_more = true;
+        } else {
+            judge(name("delay"), Value::Time(before.delay), Value::Time(after.delay));
         }
     }
 

@@ -9,6 +9,7 @@ mod cluster;
 mod common;
 mod draw;
 mod figures;
+mod report;
 mod scene;
 mod tally;
 mod user;
@@ -27,6 +28,7 @@ use partisan_sim::services::Sweep;
 
 use crate::common::Outcome;
 use crate::figures::Run;
+use crate::report::Report;
 use crate::verdict::{RERUNS, Sides, Verdict};
 
 /// The real time after which a run counts as a busy loop. Most runs take a tenth of a second.
@@ -82,52 +84,16 @@ fn run(options: &Options) -> Outcome {
     }
 }
 
-/// Fails if a scene is worse in a figure that is not accepted, or if an accepted one is not worse.
 fn compare(sides: &Sides, options: &Options) -> Outcome {
-    let mut accepted = accepted::against(options.sides.split(' ').next().unwrap_or_default())?;
+    let (release, later) = options.sides.split_once(' ').unwrap_or((&options.sides, "present"));
+    // The list describes the present code.
+    let mut accepted = if later == "present" { accepted::against(release)? } else { Vec::new() };
     accepted.retain(|cost| options.scenes.contains(&cost.scene));
+
     let seeds = if options.other_seeds { " --other-seeds" } else { "" };
-    let mut worse = 0;
-    let mut costly = 0;
-    let mut better = 0;
-
-    judge_all(sides, options.scenes.clone(), |number, mut verdict| {
-        let differences = verdict.worse.len();
-        verdict.worse.retain(|it| {
-            let place =
-                accepted.iter().position(|cost| (cost.scene, cost.figure) == (number, &it.figure));
-            place.map(|place| accepted.remove(place)).is_none()
-        });
-
-        if verdict.abort.is_some() || !verdict.worse.is_empty() {
-            worse += 1;
-            print!("Scene {number} is WORSE\n{}", draw::scene(number, 0));
-            verdict.worse.iter().for_each(|difference| println!("    {difference}"));
-            verdict.abort.iter().for_each(|abort| println!("    a run ends early: {abort}"));
-            println!("  again: .ci/compare {} --scene {number}{seeds}\n", options.sides);
-        } else if differences > 0 {
-            costly += 1;
-        } else if verdict.is_better {
-            better += 1;
-        }
-    })?;
-
-    let scenes = options.scenes.clone().count();
-    println!(
-        "Of {scenes} scenes, {worse} are worse, {costly} have an accepted cost, and {better} are better"
-    );
-    if worse > 0 {
-        return Err(
-            "remove the cause, or accept the cost in tests/benches/comparison/accepted.txt".into(),
-        );
-    }
-    match accepted.first() {
-        Some(cost) => {
-            Err(format!("{} {} is not worse; delete it from accepted.txt", cost.scene, cost.figure)
-                .into())
-        }
-        None => Ok(()),
-    }
+    let mut report = Report::new(format!(".ci/compare {}{seeds}", options.sides), accepted);
+    judge_all(sides, options.scenes.clone(), |number, verdict| report.add(number, verdict))?;
+    report.finish()
 }
 
 /// Judges the scenes on all cores, and reports them in their order.
@@ -170,7 +136,7 @@ fn replay(sides: &Sides, number: u64) -> Outcome {
 
 fn play(number: u64, run: u64, seed: u64) -> Outcome {
     thread::spawn(|| {
-        thread::park_timeout(MAX_RUN_TIME);
+        thread::sleep(MAX_RUN_TIME);
         eprintln!("it has not ended after {MAX_RUN_TIME:?} of real time");
         process::exit(1);
     });

@@ -20,7 +20,7 @@ use partisan_tokio::{
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::cluster::{Cluster, HOSTS, await_ready};
+use crate::cluster::{Cluster, HOSTS, Starting, await_ready};
 use crate::common::{Outcome, SECOND, id, monitor_exit, pass, process_name};
 use crate::scene::{Load, Traffic};
 use crate::tally::{Tally, Ticket};
@@ -54,13 +54,15 @@ enum Handle {
 impl User {
     /// Returns only if a service does not start.
     pub(crate) async fn run(self) -> Outcome {
+        let starting = Starting { cluster: &self.cluster, since: self.started };
         let handle = self.open().await?;
+        let starting = self.load().receivers.contains(&self.machine).then_some(starting);
         let receive = async {
-            if self.load().receivers.contains(&self.machine) {
+            if let Some(starting) = starting {
                 tokio::select! {
                     biased;
                     () = self.cluster.unsubscribes[self.machine].notified() => {}
-                    ended = self.receive(&handle) => ended?,
+                    ended = self.receive(&handle, starting) => ended?,
                 }
                 self.tally(|it| it.on_receiver_down(self.machine));
             }
@@ -239,7 +241,7 @@ impl User {
     }
 
     /// Receives until it is dropped, or the node stops.
-    async fn receive(&self, handle: &Handle) -> Outcome {
+    async fn receive(&self, handle: &Handle, starting: Starting<'_>) -> Outcome {
         let node = &self.node;
         let name = self.name();
         match (self.load().traffic, handle) {
@@ -248,7 +250,7 @@ impl User {
                     TopicEvent::Message(item) => Some(item),
                     _ => None,
                 });
-                self.count(events).await;
+                self.count(starting, events).await;
             }
             (Traffic::Presences, Handle::Group(group)) => {
                 let changes = group.changes().await?.map(|change| match change {
@@ -256,7 +258,7 @@ impl User {
                     MemberChange::Changed(_, value) => value.decode().ok(),
                     MemberChange::Left(_) => None,
                 });
-                self.count(changes).await;
+                self.count(starting, changes).await;
             }
             (Traffic::GroupMessages, Handle::Group(group)) => {
                 let member = node.attach(SpawnOptions::default()).await?;
@@ -265,18 +267,19 @@ impl User {
                     Input::Message(message) => Some((message.decode().ok(), it)),
                     _ => Some((None, it)),
                 };
-                self.count(stream::unfold(member, next)).await;
+                self.count(starting, stream::unfold(member, next)).await;
             }
             (Traffic::Broadcasts, _) => {
                 let events = node.broadcasts(&name, Overflow::Wait)?.map(|event| match event {
                     Broadcast::Message(message) => message.decode().ok(),
                     _ => None,
                 });
-                self.count(events).await;
+                self.count(starting, events).await;
             }
-            (Traffic::Roster, _) => self.follow_roster().await?,
+            (Traffic::Roster, _) => self.follow_roster(starting).await?,
             (Traffic::Streams, _) => {
                 let listener = node.listen_for_streams(process_name(&name)).await?;
+                drop(starting);
                 listener.for_each_concurrent(None, async |it| _ = read_to_end(it).await).await;
             }
             (Traffic::FunctionCalls, _) => {
@@ -292,14 +295,15 @@ impl User {
                         .join(server.process().ok_or("a local server")?)
                         .await?;
                 }
-                self.count(stream::pending()).await;
+                self.count(starting, stream::pending()).await;
             }
-            _ => self.count(node.register(&name)?.map(|it| it.decode().ok())).await,
+            _ => self.count(starting, node.register(&name)?.map(|it| it.decode().ok())).await,
         }
         Ok(())
     }
 
-    async fn count(&self, items: impl Stream<Item = Option<Item>>) {
+    async fn count(&self, starting: Starting<'_>, items: impl Stream<Item = Option<Item>>) {
+        drop(starting);
         self.tally(|it| it.on_receiver_up(self.machine));
         let mut items = pin!(items);
         while let Some(item) = items.next().await {
@@ -308,7 +312,7 @@ impl User {
     }
 
     /// Each incarnation is an item of the roster.
-    async fn follow_roster(&self) -> Outcome {
+    async fn follow_roster(&self, starting: Starting<'_>) -> Outcome {
         let key = |node, incarnation| (self.number, format!("{node:?} {incarnation:?}"));
         let me = self.node.instance();
         let own = self.tally(|it| {
@@ -322,6 +326,7 @@ impl User {
         self.cluster.state().tickets.insert(key(me.node, me.incarnation), own);
 
         let mut events = self.node.roster_events().await?;
+        drop(starting);
         while let Some(event) = events.recv().await {
             let (RosterEvent::Joined(entry) | RosterEvent::Failed(entry)) = &event else {
                 continue;

@@ -26,6 +26,8 @@ pub(crate) struct Verdict {
     pub(crate) is_better: bool,
     /// How a run of the later side ended early. That needs no confirmation.
     pub(crate) abort: Option<String>,
+    /// The same for the earlier side. The scene is then not compared.
+    pub(crate) abort_before: Option<String>,
 }
 
 impl Sides {
@@ -38,7 +40,7 @@ impl Sides {
         for run in 0..=RERUNS {
             let (before, after) = match self.play(number, run)? {
                 (_, Err(abort)) => return Ok(Verdict { abort: Some(abort), ..verdict }),
-                (Err(_), Ok(_)) => return Ok(Verdict { is_better: true, ..verdict }),
+                (Err(abort), _) => return Ok(Verdict { abort_before: Some(abort), ..verdict }),
                 (Ok(before), Ok(after)) => (before, after),
             };
             confirm(&mut worse_in, differences(number, run, &before, &after), run);
