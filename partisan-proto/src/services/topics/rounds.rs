@@ -11,6 +11,7 @@
 //! A large round may be queued on a slow link, so it times out only after twice the delay that this
 //! node's links have shown, and the flood repeats only its first changes. If an answer shows that the
 //! round was lost, the rest follows: in another flood if it fits into one batch, and otherwise in syncs.
+//! If those links are slow, syncs replace the flood, which would overtake the round and make it seem lost.
 //!
 //! A new server [sends first](super::search), while the others *hold* their syncs. Each answers its
 //! first round with an *offer* of its own interests. The next round confirms all offers at once,
@@ -176,6 +177,11 @@ impl Rounds {
         age < (2 * self.delay).min(MAX_QUEUE_TIME)
     }
 
+    /// Whether the links are so slow that they, and not the round trip, determine a large round's timeout.
+    pub(super) fn has_slow_links(&self, rtt: Rtt) -> bool {
+        2 * self.delay > rtt.scale(ROUND_TIMEOUT)
+    }
+
     pub(super) fn on_answered(&mut self, now: Instant, number: u64) {
         if let Some(round) = self.large.filter(|round| round.number == number) {
             self.delay = now.since(round.sent_at).min(MAX_QUEUE_TIME);
@@ -337,6 +343,17 @@ mod tests {
             reset(&mut rounds);
             assert!(!rounds.poll_queued(at(5_300), Some(9)));
         }
+    }
+
+    #[test]
+    fn links_are_slow_if_the_neighbors_lack_a_large_round_for_a_third_of_its_timeout() {
+        let mut rounds = Rounds::default();
+        send_large(&mut rounds, 0);
+        let is_slow = [100, 101].map(|millis| {
+            rounds.poll_queued(at(millis), Some(8));
+            rounds.has_slow_links(Rtt::default())
+        });
+        assert_eq!(is_slow, [false, true]);
     }
 
     /// Nodes of different releases exchange these.

@@ -1,6 +1,7 @@
 //! A batch of subscriptions reaches every live node promptly, although the round that carries it is
-//! lost.
+//! lost. A round that is only queued is not taken for lost.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -11,8 +12,8 @@ use partisan_tokio::{Node, Subscriber, TopicEvent};
 use tokio::time::timeout;
 
 use super::start_nodes;
-use crate::support::managers::Manager;
-use crate::support::{Outcome, SECOND, ms, pass};
+use crate::support::managers::{Manager, SERVERS};
+use crate::support::{Outcome, SECOND, count_bytes, id, ms, pass};
 
 /// Their names make a large round.
 const TOPICS: usize = 20;
@@ -98,6 +99,34 @@ fn subscriptions_get_around_a_relay_that_hangs() {
         pass(NODE_PATIENCE).await;
         let counts = Vec::from_iter(others.iter().map(|other| other.topic_counts().topics));
         assert!(counts.iter().all(|count| *count >= TOPICS), "{counts:?}");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_round_that_is_queued_behind_slow_servers_is_not_flooded() {
+    Sweep::new(0..tier::pick(2, 12)).once().run(async |simulation: Simulation| -> Outcome {
+        // These are less than one batch, and more than one.
+        let topics = [100, 160][simulation.seed() as usize % 2];
+        let size = 16;
+        let (node, others) = start(&simulation, Manager::Star, size, ms(2)).await?;
+        for server in 0..SERVERS {
+            for other in (0..size).filter(|other| *other != server) {
+                simulation.network().slow(id(server), id(other), Some(16_000));
+                simulation.network().slow(id(other), id(server), Some(16_000));
+            }
+        }
+
+        let bytes = count_bytes(simulation.network());
+        let subscribe =
+            async |number| node.topic::<()>(&topic_name(number)).await?.subscribe().await;
+        let _subscribers = try_join_all((0..topics).map(subscribe)).await?;
+        pass(15 * SECOND).await;
+
+        assert!(others.iter().all(|other| other.topic_counts().topics >= topics));
+        let copies = bytes.load(Relaxed) / (topics * TOPIC_LEN);
+        assert!(copies < 2 * size, "{copies} copies");
         Ok(())
     });
 }

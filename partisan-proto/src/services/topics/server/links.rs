@@ -222,6 +222,7 @@ impl TopicServer {
     pub(super) fn sync_all(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
         let is_round_queued = self.poll_queued_round(now);
+        let has_slow_links = self.rounds.has_slow_links(cx.rtt());
         let interests = &self.subscriptions.interests;
         let mut pairwise = Vec::new();
         let mut indirect = Vec::new();
@@ -247,8 +248,8 @@ impl TopicServer {
             is_delayed |= peer.round_state.delays_next();
             if peer.is_due(now, interests) {
                 let is_indirect = peer.can_use_round() && !self.discovery.is_direct(server.node);
-                let has_missed = peer.round_state.attempts() > 0;
-                match is_indirect && (has_missed || !peer.awaits_large_changes(interests)) {
+                let can_flood = peer.round_state.attempts() > 0 && !has_slow_links;
+                match is_indirect && (can_flood || !peer.awaits_large_changes(interests)) {
                     true => indirect.push((peer.confirmed.unwrap_or(0), *server)),
                     false => pairwise.push(*server),
                 }
