@@ -149,7 +149,7 @@ impl Fetches {
 
         let position = responder.requests.iter().position(|request| request.fits(answer))?;
         let request = responder.requests.drain(..=position).next_back()?;
-        if answer != Answer::Empty {
+        if !matches!(answer, Answer::Empty | Answer::NoValues(_)) {
             // The server has written this answer after whatever prompted the deferred request.
             if matches!(request.subjects[..], [Subject::Exchange | Subject::All]) {
                 responder.deferred.remove(&Subject::All);
@@ -291,6 +291,8 @@ pub(super) enum Answer {
     Duplicate,
     /// Values, which begin with those of this node.
     Values(NodeId),
+    /// No values, in answer to a request that begins with those of this node.
+    NoValues(NodeId),
 }
 
 impl Answer {
@@ -363,7 +365,27 @@ impl Request {
         match answer {
             Answer::Empty => self.is_probe() || self.covers(Subject::All),
             Answer::Records | Answer::Duplicate => self.covers(Subject::All),
-            Answer::Values(owner) => self.covers(Subject::Values(owner)),
+            Answer::Values(owner) | Answer::NoValues(owner) => self.covers(Subject::Values(owner)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prompt_answer_without_values_keeps_the_page_timeout_of_a_slow_server() {
+        let server = NodeId::from_u64(2);
+        let owner = NodeId::from_u64(3);
+        let mut fetches = Fetches::default();
+        for (asked, answered, answer) in
+            [(0, 4, Answer::Values(owner)), (4, 4, Answer::NoValues(owner))]
+        {
+            fetches.on_request(Instant::from_secs(asked), server, vec![Subject::Values(owner)]);
+            let now = Instant::from_secs(answered);
+            assert!(fetches.on_answer(now, server, Release::Recent, answer).is_some());
+            assert_eq!(fetches.page_timeout(server), Duration::from_secs(12));
         }
     }
 }

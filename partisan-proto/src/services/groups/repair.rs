@@ -236,6 +236,8 @@ impl GroupServer {
 
         let has_peer_without_gossip = !self.topology.peers.keys().all(can_gossip);
         let neighbors = Vec::from_iter(self.neighbors(now).filter(can_gossip));
+        // Most gaps have the same turn, and finding the next one hashes every neighbor.
+        let mut next_turns = OrderedMap::new();
 
         for node in due {
             let Some(subject) = self.missing_subject(node) else {
@@ -243,7 +245,8 @@ impl GroupServer {
                 continue;
             };
             let Some(&Gap { attempts, asked, .. }) = self.gaps.by_node.get(&node) else { continue };
-            let neighbor = next_in_turn(me, asked, neighbors.iter().copied());
+            let find_next = || next_in_turn(me, asked, neighbors.iter().copied());
+            let neighbor = *next_turns.entry(asked).or_insert_with(find_next);
             let can_others_serve =
                 subject == Subject::Changes(node) || self.records.can_gossip(node);
             let connected_owner = self.topology.is_settled(now, node).then_some(node);
@@ -396,7 +399,10 @@ impl GroupServer {
         all: Vec<NodeValues>,
     ) {
         if let Some(first) = all.first() {
-            let answer = Answer::Values(first.node);
+            let answer = match first.last == first.asked.after {
+                true => Answer::NoValues(first.node),
+                false => Answer::Values(first.node),
+            };
             self.fetches.on_answer(cx.now(), from, self.release_of(from), answer);
         }
 
