@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{self, ExitCode};
-use std::sync::{Mutex, mpsc};
+use std::sync::Mutex;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use std::{env, thread};
 
@@ -135,10 +136,12 @@ fn replay(sides: &Sides, number: u64) -> Outcome {
 }
 
 fn play(number: u64, run: u64, seed: u64) -> Outcome {
-    thread::spawn(|| {
-        thread::sleep(MAX_RUN_TIME);
-        eprintln!("it has not ended after {MAX_RUN_TIME:?} of real time");
-        process::exit(1);
+    let (_running, ended) = mpsc::channel::<()>();
+    thread::spawn(move || {
+        if ended.recv_timeout(MAX_RUN_TIME) == Err(RecvTimeoutError::Timeout) {
+            eprintln!("it has not ended after {MAX_RUN_TIME:?} of real time");
+            process::exit(1);
+        }
     });
 
     let sweep = Sweep::new(seed..seed + 1).once().fail_on_panics();
