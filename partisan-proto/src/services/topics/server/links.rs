@@ -239,7 +239,7 @@ impl TopicServer {
 
             peer.note_if_behind(now, interests);
             if peer.round_state.is_asked() && self.discovery.is_direct(server.node) {
-                // The round went out before this session was open, and may have been lost with the
+                // The round went out before the peer's session was open, and may have been lost with the
                 // last one. Without a sync, the neighbor's lack of it would look like a slow link.
                 peer.round_state.end_wait();
             } else if !is_round_queued {
