@@ -158,6 +158,16 @@ impl Interests {
         })
     }
 
+    /// Whether one batch holds all changes with versions above `after`.
+    pub(super) fn fits_batch(&self, after: u64) -> bool {
+        let mut bytes = 0;
+        self.after(after).all(|(_, (topic, _))| {
+            let has_room = bytes < MAX_BATCH_BYTES;
+            bytes += bytes_of(topic);
+            has_room
+        })
+    }
+
     fn changes_within(&self, after: u64, max_bytes: usize) -> Changes {
         let mut next = Changes { after, last: self.version, has_more: false, numbered: Vec::new() };
         let mut bytes = 0;

@@ -10,8 +10,10 @@
 //!
 //! A large round may be queued on a slow link, so it times out only after twice the delay that this
 //! node's links have shown, and the flood repeats only its first changes. If an answer shows that the
-//! round was lost, the rest follows: in another flood if it fits into one batch, and otherwise in syncs.
-//! If those links are slow, syncs replace the flood, which would overtake the round and make it seem lost.
+//! round was lost, another flood has the rest.
+//!
+//! A flood can overtake a queued round, which then seems lost. So syncs replace it if those links are slow,
+//! or if more than one batch waits, because each further batch would queue behind the needless copies.
 //!
 //! A new server [sends first](super::search), while the others *hold* their syncs. Each answers its
 //! first round with an *offer* of its own interests. The next round confirms all offers at once,

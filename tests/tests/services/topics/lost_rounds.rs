@@ -106,12 +106,13 @@ fn subscriptions_get_around_a_relay_that_hangs() {
 #[test]
 #[ignore = "long tier"]
 fn a_round_that_is_queued_behind_slow_servers_is_not_flooded() {
-    Sweep::new(0..tier::pick(2, 12)).once().run(async |simulation: Simulation| -> Outcome {
-        // These are less than one batch, and more than one.
-        let topics = [100, 160][simulation.seed() as usize % 2];
+    Sweep::new(0..tier::pick(3, 12)).once().run(async |simulation: Simulation| -> Outcome {
+        // One batch holds 100 of these topics, but not 160.
+        let cases = [(100, SERVERS, 10), (160, SERVERS, 15), (160, 1, 10)];
+        let (topics, slow_servers, seconds) = cases[simulation.seed() as usize % cases.len()];
         let size = 16;
         let (node, others) = start(&simulation, Manager::Star, size, ms(2)).await?;
-        for server in 0..SERVERS {
+        for server in 0..slow_servers {
             for other in (0..size).filter(|other| *other != server) {
                 simulation.network().slow(id(server), id(other), Some(16_000));
                 simulation.network().slow(id(other), id(server), Some(16_000));
@@ -122,7 +123,7 @@ fn a_round_that_is_queued_behind_slow_servers_is_not_flooded() {
         let subscribe =
             async |number| node.topic::<()>(&topic_name(number)).await?.subscribe().await;
         let _subscribers = try_join_all((0..topics).map(subscribe)).await?;
-        pass(15 * SECOND).await;
+        pass(seconds * SECOND).await;
 
         assert!(others.iter().all(|other| other.topic_counts().topics >= topics));
         let copies = bytes.load(Relaxed) / (topics * TOPIC_LEN);

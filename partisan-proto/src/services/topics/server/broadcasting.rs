@@ -459,13 +459,12 @@ impl TopicServer {
     }
 
     /// Whether an answer shows that a large round was lost, and one more flood would complete the
-    /// interests. A longer backlog gets syncs: the repeat may only have overtaken the round on a slow
-    /// link, where a flood of each batch would multiply the bytes.
+    /// interests. A backlog that has grown longer since the repeat gets syncs.
     fn must_flood_rest(&self, link: &Link) -> bool {
         let Some(peer) = self.peers.get(&link.from) else { return false };
         peer.round_state.is_asked_again()
             && peer.shows_loss(link.known)
-            && !self.subscriptions.interests.changes(link.known.unwrap_or(0)).has_more
+            && self.subscriptions.interests.fits_batch(link.known.unwrap_or(0))
     }
 
     /// Applies a server's offered interests. If they are complete and their digest does not match,
@@ -637,19 +636,25 @@ mod tests {
     }
 
     #[test]
-    fn a_large_round_is_flooded_only_if_an_answer_shows_its_loss_and_it_is_the_last() {
-        // A full batch that follows the repeat ends at version 288.
-        for (topics, known, next) in
-            [(50, 50, None), (50, FIRST, Some((FLOOD, 50))), (400, FIRST, Some((None, 288)))]
-        {
+    fn a_large_round_is_flooded_only_if_an_answer_shows_its_loss() {
+        for (known, next) in [(50, None), (FIRST, Some((FLOOD, 50)))] {
             let mut scene = Scene::new();
-            scene.subscribe(topics);
+            scene.subscribe(50);
             scene.sent();
             scene.time_out();
             assert_eq!(scene.sent(), [(FLOOD, FIRST)]);
 
             scene.answer(2, known);
-            assert_eq!(scene.sent(), next.as_slice(), "{known} of {topics}");
+            assert_eq!(scene.sent(), next.as_slice(), "{known} are known");
         }
+    }
+
+    #[test]
+    fn a_backlog_of_several_batches_is_repeated_by_syncs() {
+        let mut scene = Scene::new();
+        scene.subscribe(400);
+        scene.sent();
+        scene.time_out();
+        assert_eq!(scene.sent(), [(None, FIRST); PEERS.len()]);
     }
 }

@@ -248,9 +248,11 @@ impl TopicServer {
             is_delayed |= peer.round_state.delays_next();
             if peer.is_due(now, interests) {
                 let is_indirect = peer.can_use_round() && !self.discovery.is_direct(server.node);
-                let can_flood = peer.round_state.attempts() > 0 && !has_slow_links;
-                match is_indirect && (can_flood || !peer.awaits_large_changes(interests)) {
-                    true => indirect.push((peer.confirmed.unwrap_or(0), *server)),
+                let confirmed = peer.confirmed.unwrap_or(0);
+                let has_missed = peer.round_state.attempts() > 0;
+                let can_flood = || has_missed && !has_slow_links && interests.fits_batch(confirmed);
+                match is_indirect && (!peer.awaits_large_changes(interests) || can_flood()) {
+                    true => indirect.push((confirmed, *server)),
                     false => pairwise.push(*server),
                 }
             }
