@@ -1,6 +1,7 @@
 //! What the users of one load have seen.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -47,7 +48,7 @@ impl Tally {
         item.lacking.extend(receivers.map(|machine| (*machine, item.due)));
     }
 
-    /// An item whose sender got an error has failed, and does not also count as lost.
+    /// An item whose sender got an error has failed, and does not also count as lost. Both count copies.
     pub(crate) fn on_return(&mut self, ticket: Ticket, is_ok: bool) {
         let item = &mut self.items[ticket];
         item.is_open = false;
@@ -55,8 +56,7 @@ impl Tally {
             self.figures.delay = self.figures.delay.max(item.due.elapsed());
         } else {
             item.is_state = false;
-            item.lacking.clear();
-            self.figures.failed += 1;
+            self.figures.failed += mem::take(&mut item.lacking).len().max(1) as u64;
         }
     }
 
