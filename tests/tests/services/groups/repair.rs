@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -106,7 +107,8 @@ fn an_owner_that_is_cut_off_before_its_first_page_does_not_hold_up_a_joining_nod
         pass(CACHE_TIME).await;
 
         let network = simulation.network().clone();
-        let is_cut = AtomicBool::new(false);
+        let was_cut = Arc::new(AtomicBool::new(false));
+        let is_cut = was_cut.clone();
         owner.interpose("cut", move |passing: &Passing<'_>| {
             let sent_bytes = if passing.side == Side::Sending { passing.payload.len() } else { 0 };
             match sent_bytes / VALUE_BYTES {
@@ -120,7 +122,9 @@ fn an_owner_that_is_cut_off_before_its_first_page_does_not_hold_up_a_joining_nod
             Verdict::Pass
         });
         let joiner = start(&simulation, 2, &in_line(2, 3, is_ring)).await?;
-        within(SECOND + 50 * latency, await_values(&joiner, &members)).await
+        within(SECOND + 50 * latency, await_values(&joiner, &members)).await?;
+        assert!(was_cut.load(Relaxed), "the owner has sent no page");
+        Ok(())
     });
 }
 
