@@ -45,6 +45,8 @@ pub(crate) struct Declaration {
     pub(crate) is_own_publication: fn(&[u8]) -> bool,
     /// Whether a payload answers a flooded broadcast. Relays prefer the reverse path of its target's newest broadcast.
     pub(crate) is_flood_answer: fn(&[u8]) -> bool,
+    /// Whether a message answers any broadcast, so that its path is safer than a fixed one.
+    pub(crate) is_broadcast_answer: fn(&[u8]) -> bool,
     /// Recognizes the timers that the service sets inside application processes. They count toward
     /// no limit.
     pub(crate) is_internal_timer: fn(&[u8]) -> bool,
@@ -77,6 +79,7 @@ impl Declaration {
             is_publication: |_| false,
             is_own_publication: |_| false,
             is_flood_answer: |_| false,
+            is_broadcast_answer: |_| false,
             is_internal_timer: |_| false,
             eviction_reason: None,
             hands_over: false,
@@ -174,6 +177,11 @@ pub(crate) fn is_publication(payload: &[u8]) -> bool {
 #[inline]
 pub(crate) fn is_flood_answer(payload: &[u8]) -> bool {
     DECLARATIONS.iter().any(|service| (service.is_flood_answer)(payload))
+}
+
+/// See [`Declaration::is_broadcast_answer`].
+pub(crate) fn is_broadcast_answer(payload: &[u8]) -> bool {
+    DECLARATIONS.iter().any(|service| (service.is_broadcast_answer)(payload))
 }
 
 /// The server name of the service that recognizes this payload as one of its own publications.

@@ -10,6 +10,7 @@ pub(super) const DECLARATIONS: &[Declaration] =
 pub(crate) mod topics {
     use super::{Declaration, ServerName};
     use crate::interface::marked::Mark;
+    use crate::types::ProcessId;
 
     /// The name under which each node runs its [`TopicServer`](crate::processes::topics::TopicServer).
     pub const TOPIC_SERVER: &str = "partisan-topics";
@@ -28,13 +29,19 @@ pub(crate) mod topics {
         is_control_message: is_server_message,
         is_publication,
         is_own_publication: is_record,
-        is_flood_answer: is_report,
+        is_broadcast_answer: is_report,
+        is_flood_answer: is_search_answer,
         ..Declaration::new(ServerName::Exact(TOPIC_SERVER))
     };
 
-    /// Whether a message answers a round, which may have been flooded around a relay that hangs.
+    /// Whether a message answers a round.
     fn is_report(payload: &[u8]) -> bool {
         matches!(SERVER_MARK.split::<u8>(payload), Some((REPORT, _)))
+    }
+
+    /// Whether a message answers the first round of a server, which is usually its flooded search.
+    fn is_search_answer(payload: &[u8]) -> bool {
+        matches!(SERVER_MARK.split::<(u8, ProcessId, u64)>(payload), Some(((REPORT, _, 1), _)))
     }
 
     /// Whether an arbitrary message begins with a publication: a record that holds a marked event.

@@ -32,7 +32,7 @@ struct Entry {
     last_flood: Option<RelayId>,
     /// The node's newest broadcast, and the neighbor that forwarded it. That neighbor is only a
     /// fallback for `via`, because a path that mixes both kinds of hop may contain a loop. Only the
-    /// answers to a topic server's round prefer it.
+    /// answers to a topic server's first round prefer it to `via`.
     broadcast: (Incarnation, u64),
     broadcast_via: Option<NodeId>,
     incarnation: Incarnation,

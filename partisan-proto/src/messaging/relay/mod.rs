@@ -10,8 +10,9 @@
 //! 3. It uses the reverse path of the target's newest message. Sequence numbers never decrease
 //!    along such a path, so it is loop-free (as in DSDV, Perkins and Bhagwat 1994). The fallback is
 //!    the reverse path of the newest broadcast of the target's services. An answer to a topic
-//!    server's round prefers that path, even to the manager's hop, because the others may lead
-//!    through a node that hangs. A mix of paths can loop, as through an older relay, and is then invalidated.
+//!    server's first round prefers that path, because the other may be old and lead through a node that hangs. A mix
+//!    of both paths can loop, as through a relay before 0.1.9, and is then invalidated. An answer to any
+//!    round prefers the broadcast's path to the manager's hop, which stays the same while it hangs.
 //! 4. It floods the message to all neighbors except the previous hop. The target sends a `Found`
 //!    notice back along the path of the first copy, and later messages use only that path. In a
 //!    full mesh all nodes have a copy after one hop, so each forwards it to only three.
@@ -74,7 +75,7 @@ use core::mem;
 
 use bytes::Bytes;
 
-use crate::interface::declaration::{is_flood_answer, is_publication};
+use crate::interface::declaration::{is_broadcast_answer, is_flood_answer, is_publication};
 use crate::interface::{Action, Change, Context, Delivery, Lane, Notification, Parcel, Transport};
 use crate::types::{ChannelId, CommandError, Duration, Instance, Instant, NodeId};
 use crate::wire::{
@@ -364,14 +365,20 @@ impl Relay {
         let is_unvisited = |hop: &NodeId| !visited.contains(&Some(*hop));
         let from_manager = transport.next_hop(target).filter(is_unvisited);
 
-        // Flooded messages ignore learned paths, because a flood must replace a path that is stale.
-        let is_usable = |hop: &NodeId| !flooded && cx.neighbors.contains(*hop);
-        let from_broadcast = self.known.broadcast_next_hop(target).filter(is_usable);
-        if from_broadcast.is_some() && is_flood_answer(&transit.payload) {
-            return from_broadcast.filter(is_unvisited).or(from_manager);
+        // The manager's hop may hang, and the broadcast may have been flooded around it.
+        if from_manager.is_some() && !flooded && is_broadcast_answer(&transit.payload) {
+            let from_broadcast = self.known.broadcast_next_hop(target).filter(is_unvisited);
+            return from_broadcast.filter(|hop| cx.neighbors.contains(*hop)).or(from_manager);
         }
-        let learned = self.known.next_hop(target).filter(is_usable).or(from_broadcast);
-        from_manager.or_else(|| learned.filter(is_unvisited))
+
+        let mut learned = [self.known.next_hop(target), self.known.broadcast_next_hop(target)];
+        if is_flood_answer(&transit.payload) {
+            learned.reverse();
+        }
+        // Flooded messages ignore learned paths, because a flood must replace a path that is stale.
+        let mut learned = learned.into_iter().flatten().filter(|_| !flooded);
+        from_manager
+            .or_else(|| learned.find(|hop| cx.neighbors.contains(*hop)).filter(is_unvisited))
     }
 
     fn flood(

@@ -702,7 +702,7 @@ fn equal_states_have_equal_fingerprints() {
 fn only_an_answer_to_a_flooded_broadcast_prefers_its_path() {
     use crate::interface::declaration::services::topics::{REPORT, SERVER_MARK};
 
-    for (variant, round, hop) in [(REPORT - 1, 1_u64, 1), (REPORT, 2, 3), (REPORT, 1, 3)] {
+    for (variant, round, hop) in [(REPORT - 1, 1_u64, 1), (REPORT, 2, 1), (REPORT, 1, 3)] {
         let mut world = World::new(4, &ring(4));
         let origin = Instance { node: id(2), incarnation: Incarnation(1) };
         let broadcast = crate::types::MessageId { origin, sequence: 1 };

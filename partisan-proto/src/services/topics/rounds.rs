@@ -395,9 +395,8 @@ mod tests {
         ];
         assert_golden(GOLDEN, &payloads);
 
-        let are_answers =
-            payloads.map(|(_, it)| crate::interface::declaration::is_flood_answer(&it));
-        assert_eq!(are_answers, [false, true, false, false]);
+        let to_search = ServerMessage::Report(Report { to: from, round: 1, answers: Vec::new() });
+        assert!(crate::interface::declaration::is_flood_answer(&to_search.write()));
     }
 
     const GOLDEN: &str = "\
