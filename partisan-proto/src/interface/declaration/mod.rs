@@ -45,7 +45,8 @@ pub(crate) struct Declaration {
     pub(crate) is_own_publication: fn(&[u8]) -> bool,
     /// Whether a payload answers a flooded broadcast. Relays prefer the reverse path of its target's newest broadcast.
     pub(crate) is_flood_answer: fn(&[u8]) -> bool,
-    /// Whether a message answers any broadcast, so that its path is safer than a fixed one.
+    /// Whether a payload answers a broadcast. Relays prefer the reverse path of its target's newest
+    /// broadcast to the manager's hop.
     pub(crate) is_broadcast_answer: fn(&[u8]) -> bool,
     /// Recognizes the timers that the service sets inside application processes. They count toward
     /// no limit.

@@ -6,7 +6,8 @@
 //! that it does not reach gets pairwise syncs.
 //!
 //! A round follows the broadcast tree. If several servers miss it, the next one is flooded, which gets
-//! around a relay that hangs. Its answers return along the flood.
+//! around a relay that hangs. Relayed answers prefer the flood's path to the manager's hop. After the first
+//! round they still prefer a learned path, which may lead through that relay.
 //!
 //! A large round may be queued on a slow link, so it times out only after twice the delay that this
 //! node's links have shown, and the flood repeats only its first changes. If an answer shows that the
