@@ -14,7 +14,6 @@ use alloc::collections::VecDeque;
 use bytes::Bytes;
 
 use super::audiences::{Receiver, send, send_watermark};
-use super::forwarder::PROGRESS_BYTES;
 use super::messages::{Batch, Stamp};
 use super::progress::{BYTES_PER_POLL, NODE_PATIENCE, POLL_INTERVAL};
 use super::{TopicName, WhenFull, record};
@@ -80,8 +79,6 @@ struct ReleasedFeed {
     /// The watermark that follows them.
     next: Stamp,
     bytes: usize,
-    /// The length of the longest copy.
-    longest: usize,
 }
 
 impl RelayBuffers {
@@ -148,11 +145,10 @@ impl RelayBuffers {
             let payload = Bytes::from(parts.concat());
             if let Some((stamp, _)) = record::take(&mut &payload[..]) {
                 let next = Stamp { number: stamp.number + 1, ..stamp };
-                let new = ReleasedFeed { topic, forwarder, lane, next, bytes: 0, longest: 0 };
+                let new = ReleasedFeed { topic, forwarder, lane, next, bytes: 0 };
                 let feed = released.feeds.entry((server, stamp.feed)).or_insert(new);
                 feed.next = next;
                 feed.bytes += payload.len();
-                feed.longest = feed.longest.max(payload.len());
             }
             let relay = true;
             send(cx, forwarder, lane, relay, payload);
@@ -225,12 +221,10 @@ impl Released {
         self.feeds.range((server, 0)..=(server, u64::MAX)).map(|(_, feed)| feed)
     }
 
-    /// Allows time for the bytes that can be sent before any forwarder has to confirm. It allows for
-    /// up to one full buffer in any case, so that a few feeds on a slow uplink do not time out.
+    /// Allows time for all unconfirmed bytes, because they share the uplink, and the confirmations
+    /// can pause for long on a slow one.
     fn update_timeout(&mut self, rtt: Rtt) {
-        let total: usize = self.feeds.values().map(|feed| feed.bytes).sum();
-        let unseen = self.feeds.values().map(|feed| feed.bytes.min(PROGRESS_BYTES + feed.longest));
-        let bytes = total.min(MAX_BYTES).max(unseen.sum());
+        let bytes: usize = self.feeds.values().map(|feed| feed.bytes).sum();
         self.timeout =
             rtt.scale(NODE_PATIENCE) + POLL_INTERVAL * bytes.div_ceil(BYTES_PER_POLL) as u32;
     }

@@ -43,7 +43,7 @@ pub(super) const MAX_GONE: usize = 1 << 7;
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 /// A forwarder confirms its progress to a publisher after this many bytes, at most once per poll
 /// interval.
-pub(super) const PROGRESS_BYTES: usize = 16 << 10;
+const PROGRESS_BYTES: usize = 16 << 10;
 /// How many publications a subscriber gets in separate buffers after it has missed one. A slow
 /// subscriber may get only one publication of each batch, and a shared buffer would pin the whole
 /// batch in memory.

@@ -456,10 +456,10 @@ fn the_copies_for_a_forwarder_that_has_ended_are_forgotten() {
 }
 
 #[test]
-fn a_lost_confirmation_is_awaited_only_for_the_bytes_that_could_precede_the_next_one() {
+fn a_lost_confirmation_is_awaited_only_for_the_unconfirmed_bytes() {
     // Each case has ten nodes. The first few of them confirm.
     for (count, length, confirming, millis) in
-        [(100, 2_400, 0, 1_500), (1, 240_000, 0, 8_100), (1, 240_000, 9, 1_500), (1, 10, 0, 800)]
+        [(1, 240_000, 0, 8_100), (1, 240_000, 9, 1_500), (1, 10, 0, 800)]
     {
         let mut buffers = fill_buffers(0..10, count, length);
         (0..10).for_each(|node| Bench::new().step(|cx| buffers.release(cx, process(node, 1))));
