@@ -1,16 +1,18 @@
 //! Runs the handlers of an async server, one at a time.
 //!
-//! The engine moves the server's state into the handler's future, which returns it on completion,
-//! so a panic loses the state. Calls and timers are awaited as numbered signals, which lets the
-//! protocol simulator drive them without an async runtime.
+//! The engine moves the server's state into the handler's future, which returns it on completion.
+//! Calls and timers are awaited as numbered signals, which lets the protocol simulator drive them
+//! without an async runtime.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use core::fmt;
-use core::future::Future;
+use core::future::{Future, poll_fn};
 use core::ops::ControlFlow;
-use core::pin::Pin;
+use core::panic::AssertUnwindSafe;
+use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
+use std::panic::{catch_unwind, resume_unwind};
 
 use bytes::Bytes;
 
@@ -22,6 +24,7 @@ use crate::processes::behaviour::{
     Beginning, Caller, Engine, Flow, Info, Protocol, Started, envelope,
 };
 use crate::processes::call::CallClass;
+use crate::processes::host::caught;
 use crate::types::{ExitReason, ReplyTo};
 
 /// How often a handler that wakes itself is polled again within one step, before the engine yields
@@ -42,8 +45,10 @@ pub struct AsyncEngine<S: AsyncServer> {
     is_kept: bool,
 }
 
-/// A running handler. It owns the server, and returns it together with any reply.
-type Handler<S> = Pin<Box<dyn Future<Output = (S, Option<Reply<S>>)> + Send>>;
+/// A running handler. It owns the server, and returns it together with its outcome.
+type Handler<S> = Pin<Box<dyn Future<Output = (S, Outcome<S>)> + Send>>;
+/// The reply of a handler, if it has one, or its panic.
+type Outcome<S> = std::thread::Result<Option<Reply<S>>>;
 type Reply<S> = (Caller<<S as Protocol>::Reply>, <S as Protocol>::Reply);
 
 impl<S: AsyncServer> AsyncEngine<S> {
@@ -70,7 +75,7 @@ impl<S: AsyncServer> AsyncEngine<S> {
         begin: impl FnOnce(S, AsyncContext) -> F,
     ) -> Flow
     where
-        F: Future<Output = (S, Option<Reply<S>>)> + Send + 'static,
+        F: Future<Output = (S, Outcome<S>)> + Send + 'static,
     {
         let shared = self.cx.get_or_insert_with(|| AsyncContext::new(cx)).clone();
         shared.begin(cx.now(), cx.deadline.take());
@@ -96,7 +101,15 @@ impl<S: AsyncServer> AsyncEngine<S> {
         while let Some(handler) = &mut self.handler {
             // Clear the flag, so that it shows only wakeups from this poll on.
             shared.wake_flag().take();
-            let polled = handler.as_mut().poll(&mut Context::from_waker(shared.waker()));
+            let polled = match handler.as_mut().poll(&mut Context::from_waker(shared.waker())) {
+                Poll::Pending => Poll::Pending,
+                Poll::Ready((server, Ok(reply))) => Poll::Ready((server, reply)),
+                Poll::Ready((server, Err(panic))) => {
+                    // The handler's panic stays the exit reason, because it has caused any other.
+                    caught(|| drop(server));
+                    resume_unwind(panic)
+                }
+            };
             let has_acted = shared.perform(cx);
 
             match polled {
@@ -138,8 +151,8 @@ impl<S: AsyncServer> AsyncEngine<S> {
         }
         let name = String::from(name);
         self.handle(cx, move |mut server: S, cx| async move {
-            server.handle_named_timer(&name, &cx).await;
-            (server, None)
+            let outcome = catch(pin!(async { server.handle_named_timer(&name, &cx).await })).await;
+            (server, outcome.map(|()| None))
         })
     }
 }
@@ -154,10 +167,13 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
             cx.set_has_methods();
         }
         self.handle(cx, |mut server: S, cx| async move {
-            if let Err(error) = server.before_start(&cx).await {
-                cx.end(ExitReason::from_text(&error.to_string()));
-            }
-            (server, None)
+            let outcome = catch(pin!(async {
+                if let Err(error) = server.before_start(&cx).await {
+                    cx.end(ExitReason::from_text(&error.to_string()));
+                }
+            }))
+            .await;
+            (server, outcome.map(|()| None))
         })?;
         ControlFlow::Continue(self.has_started().then_some(Started::Running))
     }
@@ -169,8 +185,8 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
     fn begin(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         self.is_initialized = true;
         self.handle(cx, |mut server: S, cx| async move {
-            server.started(&cx).await;
-            (server, None)
+            let outcome = catch(pin!(async { server.started(&cx).await })).await;
+            (server, outcome.map(|()| None))
         })
     }
 
@@ -187,16 +203,16 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
             cx.set_method(method);
         }
         Ok(self.handle(cx, move |mut server: S, cx| async move {
-            let reply = server.handle_call(call, &cx).await;
-            (server, Some((from, reply)))
+            let outcome = catch(pin!(async { server.handle_call(call, &cx).await })).await;
+            (server, outcome.map(|reply| Some((from, reply))))
         }))
     }
 
     fn cast(&mut self, cx: &mut ActorContext<'_>, cast: &[u8]) -> Result<Flow, postcard::Error> {
         let cast = envelope::read(cast)?;
         Ok(self.handle(cx, move |mut server: S, cx| async move {
-            server.handle_cast(cast, &cx).await;
-            (server, None)
+            let outcome = catch(pin!(async { server.handle_cast(cast, &cx).await })).await;
+            (server, outcome.map(|()| None))
         }))
     }
 
@@ -215,8 +231,8 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
             message => message,
         };
         self.handle(cx, move |mut server: S, cx| async move {
-            server.handle_info(info, &cx).await;
-            (server, None)
+            let outcome = catch(pin!(async { server.handle_info(info, &cx).await })).await;
+            (server, outcome.map(|()| None))
         })
     }
 
@@ -277,12 +293,12 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
     fn stop(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) -> Flow {
         self.ending = Some(Box::new(reason.clone()));
         self.handle(cx, move |mut server: S, cx| async move {
-            server.terminate(&reason, &cx).await;
-            (server, None)
+            let outcome = catch(pin!(async { server.terminate(&reason, &cx).await })).await;
+            (server, outcome.map(|()| None))
         })
     }
 
-    /// Drops any unfinished handler, such as one that panicked, and the server that it owns.
+    /// Drops any unfinished handler, and the server that it owns.
     fn terminate(&mut self, _: &mut ActorContext<'_>, _: &ExitReason) {
         self.handler = None;
     }
@@ -303,4 +319,13 @@ impl<S: AsyncServer> fmt::Debug for AsyncEngine<S> {
             None => f.write_str("a server whose handler waits"),
         }
     }
+}
+
+/// Stops a panic before it reaches the server. Unwinding would drop the server, and a panic in that
+/// `Drop`, as at a mutex that the handler has poisoned, would abort the program.
+fn catch<F: Future>(mut code: Pin<&mut F>) -> impl Future<Output = std::thread::Result<F::Output>> {
+    poll_fn(move |task| match catch_unwind(AssertUnwindSafe(|| code.as_mut().poll(task))) {
+        Ok(polled) => polled.map(Ok),
+        Err(panic) => Poll::Ready(Err(panic)),
+    })
 }

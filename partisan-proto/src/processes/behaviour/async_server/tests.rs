@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
-use std::sync::mpsc;
+use std::sync::{Mutex, mpsc};
 
 use bytes::Bytes;
 
@@ -242,6 +242,38 @@ fn the_server_exits_after_replying_when_a_handler_calls_end_and_exits_on_a_panic
     while step_caught(&mut server) {}
     assert_eq!(server.ended(), Some(&ExitReason::panicked("as asked")));
     assert_eq!(reports(&mut server).len(), 1);
+}
+
+#[test]
+fn a_server_whose_drop_panics_after_its_handler_exits_with_the_first_panic() {
+    #[derive(Debug)]
+    struct Cart(Arc<Mutex<()>>);
+
+    impl Protocol for Cart {
+        type Call = ();
+        type Reply = ();
+        type Cast = ();
+    }
+
+    impl AsyncServer for Cart {
+        async fn handle_call(&mut self, (): (), _: &AsyncContext) {
+            let _guard = self.0.lock();
+            panic!("as asked");
+        }
+    }
+
+    impl Drop for Cart {
+        fn drop(&mut self) {
+            drop(self.0.lock().unwrap());
+        }
+    }
+
+    let items = Arc::default();
+    let mut server = Solo::start(AsyncServerProcess::of_async(Cart(Arc::clone(&items))));
+    server.request(ServerRef::<Cart>::write_call(&()).unwrap());
+    while step_caught(&mut server) {}
+    assert_eq!(server.ended(), Some(&ExitReason::panicked("as asked")));
+    assert_eq!(Arc::strong_count(&items), 1, "the server is dropped before its exit");
 }
 
 #[test]
