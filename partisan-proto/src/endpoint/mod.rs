@@ -319,7 +319,9 @@ impl Endpoint {
             catch: options.host.catch,
             suspends: options.clocks.as_ref().map(|clocks| Clocks::new(clocks.read(), now)),
             clocks: options.clocks,
-            host: ProcessHost::new(now, &node, options.host).with_time_of_day(time_of_day),
+            host: ProcessHost::new(now, &node, options.host)
+                .with_time_of_day(time_of_day)
+                .with_split_steps(),
             node,
             out,
             feedback: VecDeque::new(),

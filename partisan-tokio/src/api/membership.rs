@@ -118,7 +118,6 @@ impl Node {
         deadline: Duration,
         condition: impl Fn(&View) -> bool,
     ) -> Result<(), NodeError> {
-        self.budget.spend().await;
         let until = async {
             let mut version = self.driver.version.subscribe();
             loop {
@@ -131,6 +130,8 @@ impl Node {
             }
         };
         let ended = tokio::time::timeout(deadline, until).await;
+        // Pay afterward, so that this costs nothing as an idle branch of a `select!`.
+        self.budget.spend().await;
         ended.unwrap_or(Err(NodeError::Deadline))
     }
 

@@ -49,7 +49,6 @@ impl Node {
 
     /// Waits until the node has stopped for any reason.
     pub async fn stopped(&self) {
-        self.budget.spend().await;
         let mut stopped = self.driver.stopped.subscribe();
         // This cannot fail: `self` holds the sender.
         let _ = stopped.wait_for(|stopped| *stopped).await;

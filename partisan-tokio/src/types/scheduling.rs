@@ -8,6 +8,10 @@
 //! The [`Pace`] is measured for the whole thread, because a loop may use many handles. A task that
 //! has merely slept, or was preempted, pays one unit for that gap, and its next burst is still fast.
 //!
+//! A unit that is due stays due until it is paid. So once an operation has been refused, no later
+//! one overtakes it before the task has yielded, and a branch that finds nothing passes its slow
+//! step on to the next.
+//!
 //! Only tokio's budget may cause these yields. A future that woke itself would let a later branch
 //! of a biased `select!` win, and the runtime would not poll for I/O.
 
@@ -15,10 +19,10 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::mem;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use tokio::task::coop;
+use tokio::task::coop::{self, RestoreOnPending};
 use tokio::time::Instant;
 
 /// How many sends of a fast loop cost one unit of tokio's budget.
@@ -38,6 +42,10 @@ thread_local! {
 #[derive(Debug, Default)]
 pub(crate) struct Budget(AtomicU8);
 
+/// A unit of tokio's budget. Dropping it refunds it.
+#[must_use]
+pub(crate) struct Unit(RestoreOnPending);
+
 /// How fast a thread does operations. While they are slow, it reads the clock at each of them.
 struct Pace {
     /// The operations of the current window.
@@ -45,6 +53,8 @@ struct Pace {
     /// When that window began, on tokio's clock.
     began: Cell<Option<Instant>>,
     is_slow: Cell<bool>,
+    /// Whether the next operation must pay a unit, after a slow step or a refusal.
+    is_unit_due: Cell<bool>,
 }
 
 impl Budget {
@@ -58,9 +68,9 @@ impl Budget {
     fn poll_spend(&self, cx: &mut Context<'_>) -> Poll<()> {
         // Threads that share a handle may lose a count, which does no harm. A slow step begins a
         // new batch, so that it is not paid for twice.
-        let count = if is_slow_step() { 0 } else { self.0.load(Ordering::Relaxed) };
+        let count = if is_unit_due() { 0 } else { self.0.load(Ordering::Relaxed) };
         if count.is_multiple_of(SENDS_PER_UNIT) {
-            ready!(coop::poll_proceed(cx)).made_progress();
+            ready!(poll_unit(cx)).pay();
         }
         self.0.store(count.wrapping_add(1), Ordering::Relaxed);
         Poll::Ready(())
@@ -73,16 +83,29 @@ impl Clone for Budget {
     }
 }
 
+impl Unit {
+    #[inline]
+    pub(crate) fn pay(self) {
+        self.0.made_progress();
+        PACE.with(|pace| pace.is_unit_due.set(false));
+    }
+}
+
 impl Pace {
     const fn new() -> Self {
-        Self { count: Cell::new(FAST_WINDOW), began: Cell::new(None), is_slow: Cell::new(false) }
+        Self {
+            count: Cell::new(FAST_WINDOW),
+            began: Cell::new(None),
+            is_slow: Cell::new(false),
+            is_unit_due: Cell::new(false),
+        }
     }
 
     /// Counts an operation, and returns whether it ends a slow step.
     #[inline]
-    fn on_operation(&self, clock: impl FnOnce() -> Instant) -> bool {
+    fn on_operation(&self, must_measure: bool, clock: impl FnOnce() -> Instant) -> bool {
         let count = self.count.replace(self.count.get() + 1);
-        (count >= FAST_WINDOW || self.is_slow.get()) && self.measure(count, clock())
+        (count >= FAST_WINDOW || self.is_slow.get() || must_measure) && self.measure(count, clock())
     }
 
     #[cold]
@@ -93,6 +116,9 @@ impl Pace {
         if is_slow || count >= FAST_WINDOW {
             self.began.set(Some(now));
             self.count.set(1);
+        }
+        if is_slow {
+            self.is_unit_due.set(true);
         }
         is_slow
     }
@@ -111,12 +137,56 @@ pub(crate) fn poll_paced<T>(
     cx: &mut Context<'_>,
     take: impl FnOnce() -> Option<T>,
 ) -> Poll<Option<T>> {
-    let unit = if is_slow_step() { Some(ready!(coop::poll_proceed(cx))) } else { None };
+    let unit = ready!(poll_due_unit(cx));
     let taken = take();
     if let (Some(unit), Some(_)) = (unit, &taken) {
-        unit.made_progress();
+        unit.pay();
     }
     Poll::Ready(taken)
+}
+
+/// Like [`poll_pace`], but only a slow step that ends with this operation costs a unit. So it can
+/// pass after another operation was refused.
+#[inline]
+pub(crate) fn poll_own_step(cx: &mut Context<'_>) -> Poll<()> {
+    let must_measure = false;
+    if PACE.with(|pace| pace.on_operation(must_measure, Instant::now)) {
+        ready!(poll_unit(cx)).pay();
+    }
+    Poll::Ready(())
+}
+
+/// Like [`poll_pace`], for code that returns to its task's loop instead of waiting.
+#[inline]
+pub(crate) fn try_pace() -> bool {
+    poll_pace(&mut Context::from_waker(Waker::noop())).is_ready()
+}
+
+/// Counts an operation that is free in a fast loop, and takes a unit if one is due.
+#[inline]
+pub(crate) fn poll_due_unit(cx: &mut Context<'_>) -> Poll<Option<Unit>> {
+    if is_unit_due() { poll_unit(cx).map(Some) } else { Poll::Ready(None) }
+}
+
+/// Takes a unit. If the budget is spent, the operations that follow are refused too.
+#[inline]
+pub(crate) fn poll_unit(cx: &mut Context<'_>) -> Poll<Unit> {
+    let polled = coop::poll_proceed(cx);
+    if polled.is_pending() {
+        PACE.with(|pace| pace.is_unit_due.set(true));
+    }
+    polled.map(Unit)
+}
+
+/// Pays for work that is done. If the budget does not cover it, the next operation is refused.
+#[inline]
+pub(crate) fn pay_units(count: usize) {
+    for _ in 0..count {
+        match poll_unit(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(unit) => unit.pay(),
+            Poll::Pending => return,
+        }
+    }
 }
 
 /// Forgets what this thread has done, so that a simulation does not depend on the one before it.
@@ -125,12 +195,19 @@ pub(crate) fn reset_pace() {
         pace.count.set(FAST_WINDOW);
         pace.began.set(None);
         pace.is_slow.set(false);
+        pace.is_unit_due.set(false);
     });
 }
 
+/// Counts an operation, and returns whether it must pay a unit.
 #[inline]
-fn is_slow_step() -> bool {
-    PACE.with(|pace| pace.on_operation(Instant::now))
+fn is_unit_due() -> bool {
+    // A slow loop over a channel of tokio reaches this operation only once that channel is refused.
+    let must_measure = !coop::has_budget_remaining();
+    PACE.with(|pace| {
+        pace.on_operation(must_measure, Instant::now);
+        pace.is_unit_due.get()
+    })
 }
 
 /// Yields once to the other ready tasks, so that they can add work to this task's next batch.
@@ -165,7 +242,7 @@ mod tests {
         let mut reads = 0;
         for delay in delays {
             now += delay;
-            steps += u32::from(pace.on_operation(|| {
+            steps += u32::from(pace.on_operation(false, || {
                 reads += 1;
                 now
             }));

@@ -91,6 +91,8 @@ pub struct ProcessHost {
     rtt: RttEstimator,
     node_names: NodeNames,
     status: HostStatus,
+    /// Whether each held input of a behavior gets a step of its own.
+    splits_steps: bool,
     last_serial: u64,
     processes: OrderedMap<Serial, Process>,
     mailboxes: Mailboxes,
@@ -256,6 +258,7 @@ impl ProcessHost {
             rtt: node.rtt_estimator(),
             node_names: node.names(),
             status: HostStatus::new(node.supervisor_seed(), drops_late),
+            splits_steps: false,
             last_serial: Serial::NODE.0,
             processes: OrderedMap::new(),
             mailboxes: Mailboxes::new(now, node, &options),
@@ -401,6 +404,8 @@ impl ProcessHost {
         if matches!(entry.state, State::Starting) {
             entry.state = State::Running;
             self.step(now, process, Runner::start);
+        } else if entry.is_running() && entry.has_split_step() {
+            self.step(now, process, Runner::continue_step);
         } else if entry.is_running()
             && let Some(input) = self.mailboxes.take_for(&entry.runner)
         {
@@ -512,6 +517,12 @@ impl ProcessHost {
         Self { time_of_day, ..self }
     }
 
+    /// Gives each held input of a behavior a step of its own, so that a reply does not wait for the
+    /// handlers behind it. [`ProcessHost::peek`] does not show those steps.
+    pub(crate) fn with_split_steps(self) -> Self {
+        Self { splits_steps: true, ..self }
+    }
+
     /// The host's cumulative counters.
     #[must_use]
     pub const fn counters(&self) -> HostCounters {
@@ -562,6 +573,7 @@ impl ProcessHost {
         };
         entry.is_ready = match entry.state {
             State::Starting => true,
+            State::Running if entry.has_split_step() => true,
             State::Running => {
                 let mailbox = self.mailboxes.all.get_mut(Key::Process(process));
                 mailbox.is_some_and(|mailbox| mailbox.has_input_for(&entry.runner))
@@ -585,6 +597,10 @@ impl ProcessHost {
 impl Process {
     const fn is_running(&self) -> bool {
         matches!(self.state, State::Running)
+    }
+
+    fn has_split_step(&self) -> bool {
+        self.runner.is_step_split() && !self.runner.output().is_ending()
     }
 
     const fn is_attached(&self) -> bool {

@@ -548,7 +548,7 @@ impl<E: Engine> Actor for Behaviour<E> {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         if self.has_drain_timer && held::is_drain_timer(&input) {
             self.has_drain_timer = false;
-            return self.drain_held(cx);
+            return self.continue_step(cx);
         }
 
         // A new input must not overtake the held ones.
@@ -567,6 +567,15 @@ impl<E: Engine> Actor for Behaviour<E> {
             input => input,
         };
         self.hold(cx, input);
+    }
+
+    fn can_split_steps(&self) -> bool {
+        true
+    }
+
+    fn continue_step(&mut self, cx: &mut ActorContext<'_>) {
+        let has_handled = false;
+        self.drain_from(cx, has_handled);
     }
 
     fn is_waiting(&self) -> bool {

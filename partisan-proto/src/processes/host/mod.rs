@@ -76,7 +76,7 @@ pub use output::{
 pub use panics::{Catch, catch_as_failure, catch_panic, caught, panic_text};
 pub use queue::Place;
 pub use report_limit::ReportLimit;
-pub use runner::{Intake, Runner, Step};
+pub use runner::{Intake, MAX_RUN_COPIES, Runner, Step};
 pub use sender::Sender;
 pub use signal_index::SignalIndex;
 pub(crate) use stop::UNSENT_TIMEOUT;

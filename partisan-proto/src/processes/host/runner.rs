@@ -18,11 +18,16 @@ use super::{Catch, HostStatus, Output, Queued, caught, urgent_signal};
 use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
 use crate::processes::mailbox::Load;
 use crate::processes::offer::RunMailboxes;
+use crate::processes::process::schedule::Schedule;
 use crate::processes::process::time_of_day::TimeOfDay;
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::log::NodeNames;
 use crate::types::rtt::RttEstimator;
 use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial, TraceParent};
+
+/// A run ends once it has offered this many copies to mailboxes.
+#[doc(hidden)]
+pub const MAX_RUN_COPIES: usize = 1_024;
 
 /// An actor, with its [`Output`] and the counter that numbers its calls and timers.
 ///
@@ -39,8 +44,9 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     clock: TimeOfDay,
     rtt: Option<RttEstimator>,
     names: Option<NodeNames>,
-    /// `None` unless the actor is a supervisor.
+    /// `None` unless the actor is a supervisor or splits its steps.
     status: Option<HostStatus>,
+    schedule: Schedule,
     mailbox_limit: Load,
     /// Boxed, because a node may run a million actors, and few get any.
     early_mail: Option<Box<Load>>,
@@ -112,6 +118,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             rtt: None,
             names: None,
             status: None,
+            schedule: Schedule::default(),
             mailbox_limit: Load::default(),
             early_mail: None,
             takes_runs,
@@ -165,7 +172,41 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// Tells a supervisor about its driver. Other actors do not need it.
     #[doc(hidden)]
     pub fn share_status(&mut self, status: &HostStatus) {
-        self.status = self.supervisor().map(|_| status.clone());
+        if self.supervisor().is_some() {
+            self.status = Some(status.clone());
+        }
+    }
+
+    /// Lets a behavior end its step before each held input, so that a reply does not wait for the
+    /// handlers behind it. While [`Runner::is_step_split`] is true, the driver's next step must then
+    /// be [`Runner::continue_step`], even if the output is congested.
+    #[doc(hidden)]
+    pub fn allow_split_steps(&mut self, status: &HostStatus) {
+        if caught(|| self.actor.can_split_steps()) == Some(true) {
+            self.schedule.can_split = true;
+            self.status.get_or_insert_with(|| status.clone());
+        }
+    }
+
+    /// Lets an async handler yield although it has queued an action. The driver must call
+    /// [`Runner::resume`].
+    #[doc(hidden)]
+    pub const fn allow_yields(&mut self) {
+        self.schedule.can_yield = true;
+    }
+
+    /// Whether the actor waits for [`Runner::continue_step`].
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_step_split(&self) -> bool {
+        self.schedule.is_split
+    }
+
+    /// How many copies the last step of a forwarder has offered to mailboxes.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn copies(&self) -> usize {
+        self.schedule.copies as usize
     }
 
     /// Lets a suspended behavior buffer as much as its mailbox would.
@@ -295,6 +336,14 @@ impl<A: Actor + ?Sized> Runner<A> {
         });
     }
 
+    /// Lets the actor handle the held input before which it has split its step.
+    #[doc(hidden)]
+    pub fn continue_step(&mut self, step: Step<'_>) {
+        self.schedule.is_split = false;
+        self.output.on_step(None);
+        self.run(step, |actor, cx| actor.continue_step(cx));
+    }
+
     /// Whether the driver may call [`Runner::handle_run`] now. An actor that is full gets its
     /// urgent signals one by one.
     #[inline]
@@ -305,11 +354,13 @@ impl<A: Actor + ?Sized> Runner<A> {
 
     /// Lets an actor that [accepts batches](Actor::takes_runs) handle a *run* of consecutive inputs
     /// in one step. The run stops when the actor is full, or at its first effect, because an effect
-    /// may cancel a later input or terminate the actor.
+    /// may cancel a later input or terminate the actor. That of a forwarder also stops after about a
+    /// thousand copies.
     pub fn handle_run(&mut self, step: Step<'_>, mut next: impl FnMut() -> Option<Input>) {
         self.run(step, |actor, cx| {
             // The mark is the number of effects so far.
             while cx.mark() == 0
+                && (cx.schedule.copies as usize) < MAX_RUN_COPIES
                 && !actor.is_full()
                 && let Some(input) = next()
             {
@@ -331,7 +382,12 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// handler](Actor::running_handler). It exits once its output has drained. A second call stops
     /// it without waiting for that handler.
     pub fn shut_down(&mut self, step: Step<'_>, task: &mut Context<'_>) {
-        let Step { now, serials, effects, mailboxes, catch } = step;
+        let Step { now, serials, effects, mut mailboxes, catch } = step;
+        self.schedule.can_split = false;
+        if self.is_step_split() {
+            let mailboxes = mailboxes.as_mut().map(|it| it as &mut dyn FnMut(Offer) -> bool);
+            self.continue_step(Step { now, serials, effects, mailboxes, catch });
+        }
         if self.is_waiting {
             let mailboxes = mailboxes.map(|it| it as &mut dyn FnMut(Offer) -> bool);
             self.resume(Step { now, serials, effects, mailboxes, catch }, task);
@@ -380,6 +436,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         cx.mailbox_limit = self.mailbox_limit;
         cx.early_mail = self.early_mail.as_deref();
         cx.is_congested = self.output.is_congested();
+        cx.schedule = Schedule { copies: 0, ..self.schedule };
         cx.rtt = self.rtt.as_ref();
         cx.names = &self.names;
         cx.status = &self.status;
@@ -404,6 +461,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             state = caught(|| (actor.is_waiting(), actor.backlog(), actor.running_handler()));
         }
         (self.is_waiting, self.backlog, self.running_handler) = state.unwrap_or_default();
+        self.schedule = cx.schedule;
 
         // An actor that is finishing exits once no handler is running.
         if cx.is_finishing() && self.running_handler.is_none() {
@@ -433,6 +491,7 @@ impl Runner {
         self.is_waiting = false;
         self.backlog = 0;
         self.running_handler = None;
+        self.schedule.is_split = false;
         catch(&mut || drop(actor.take()))
     }
 }

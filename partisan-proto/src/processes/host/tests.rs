@@ -614,3 +614,29 @@ fn a_batch_of_inputs_stops_at_an_effect_or_when_the_actor_is_full() {
     }
     assert!(!runner.takes_run(), "a run would never take the signal that frees the actor");
 }
+
+#[test]
+fn a_run_ends_once_it_has_offered_many_copies() {
+    #[derive(Debug)]
+    struct Forwarder;
+
+    impl Actor for Forwarder {
+        fn handle(&mut self, cx: &mut ActorContext<'_>, _: Input) {
+            cx.count_copies(MAX_RUN_COPIES / 4);
+        }
+
+        fn takes_runs(&self) -> bool {
+            true
+        }
+    }
+
+    let mut runner = Runner::new(Box::new(Forwarder), process(1, 1), None);
+    let mut inputs = (0..10).map(|number| Signal::Timer { number, payload: Bytes::new() });
+    for copies in [MAX_RUN_COPIES, MAX_RUN_COPIES, MAX_RUN_COPIES / 2] {
+        let serials = &mut || Serial(0);
+        let effects = &mut Vec::new();
+        let step = Step { now: NOW, serials, effects, mailboxes: None, catch: &catch_panic };
+        runner.handle_run(step, || inputs.next().map(Input::Signal));
+        assert_eq!(runner.copies(), copies);
+    }
+}

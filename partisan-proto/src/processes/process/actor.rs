@@ -11,6 +11,7 @@ use core::task::Context;
 use bytes::Bytes;
 
 use super::host_status::HostStatus;
+use super::schedule::Schedule;
 use super::time_of_day::TimeOfDay;
 use crate::interface::{
     Alias, Broadcast, Lane, MonitorOptions, NodeFilter, ProcessAct, Send, Server, Signal,
@@ -69,6 +70,19 @@ pub trait Actor: fmt::Debug + core::marker::Send {
     fn needs_resume(&self, task: &Context<'_>) -> bool {
         _ = task;
         true
+    }
+
+    /// Whether the actor implements [`Actor::continue_step`]. The result must not change.
+    #[doc(hidden)]
+    fn can_split_steps(&self) -> bool {
+        false
+    }
+
+    /// Handles the next held input, after the driver has performed the effects of a step that was
+    /// split before it.
+    #[doc(hidden)]
+    fn continue_step(&mut self, cx: &mut ActorContext<'_>) {
+        _ = cx;
     }
 
     /// Whether the driver may pass the actor a *run* (a batch of consecutive inputs) in one step.
@@ -269,6 +283,8 @@ pub struct ActorContext<'a> {
     pub(crate) early_mail: Option<&'a Load>,
     /// Whether the actor's output was congested when this step began.
     pub(crate) is_congested: bool,
+    /// What the driver allows, and what this step has asked of it.
+    pub(crate) schedule: Schedule,
     /// When the caller of the current request times out.
     pub(crate) deadline: Option<Instant>,
     /// The class of the call for which this step has begun an async handler.
@@ -323,6 +339,7 @@ impl<'a> ActorContext<'a> {
             mailbox_limit: Load::default(),
             early_mail: None,
             is_congested: false,
+            schedule: Schedule::default(),
             deadline: None,
             call_class: None,
             skipped: Vec::new(),
@@ -353,9 +370,15 @@ impl<'a> ActorContext<'a> {
         self.rtt.map(RttEstimator::get).unwrap_or_default()
     }
 
-    /// Whether the node spawns no more processes because it shuts down. Only supervisors are told.
+    /// Whether the node spawns no more processes because it shuts down. Only supervisors and actors
+    /// that split their steps are told.
     pub(crate) fn is_node_stopping(&self) -> bool {
         self.status.as_ref().is_some_and(HostStatus::is_stopping)
+    }
+
+    /// Whether this step has replied to a request.
+    pub(crate) fn has_replied(&self) -> bool {
+        self.effects.iter().rev().any(|it| matches!(it, Effect::Act(ProcessAct::Reply { .. })))
     }
 
     /// Returns the identifier of this process (`self/0`).
@@ -408,6 +431,7 @@ impl<'a> ActorContext<'a> {
     /// Returns `false` if the mailbox is full.
     #[inline]
     pub(crate) fn offer(&mut self, offer: Offer) -> bool {
+        self.count_copies(1);
         if let Some(mailboxes) = &mut self.mailboxes {
             return mailboxes(offer);
         }

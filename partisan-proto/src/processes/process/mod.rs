@@ -14,6 +14,7 @@ mod notices;
 mod order;
 mod parents;
 mod registry;
+pub(super) mod schedule;
 mod serving;
 mod sessions;
 mod subscriptions;

@@ -177,10 +177,15 @@ impl KeyedProcess {
     }
 
     /// Lets the behavior handle its deferred inputs. A handler may take long, so the next one
-    /// begins in the same step only if the clocks show that the last lease check is still valid.
+    /// begins in the same step only if no reply would wait for it, and if the clocks show that the
+    /// last lease check is still valid.
     #[inline]
     fn take_due_inputs(&mut self, cx: &mut ActorContext<'_>) {
-        while self.try_admit_input(cx) {
+        while self.has_due_input() {
+            let is_split = cx.schedule.can_split && cx.has_replied() && cx.try_split_step();
+            if is_split || !self.try_admit_input(cx) {
+                return;
+            }
             let is_checked = self.kind.options.clocks.read().is_some_and(|reading| {
                 let tenure = &self.activity().tenure;
                 let (steady, _) = reading;
@@ -590,6 +595,19 @@ impl Actor for KeyedProcess {
             }
         }
         self.settle(cx);
+    }
+
+    fn can_split_steps(&self) -> bool {
+        true
+    }
+
+    fn continue_step(&mut self, cx: &mut ActorContext<'_>) {
+        if self.suspended.is_none() && !self.is_over() && self.check_tenure(cx) {
+            if self.try_admit_input(cx) {
+                self.begin_due_input(cx);
+            }
+            self.settle(cx);
+        }
     }
 
     fn is_waiting(&self) -> bool {

@@ -118,8 +118,7 @@ impl<L, R> RequestCollection<L, R> {
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no outcome is lost.
     pub async fn recv(&mut self) -> Option<(L, Result<R, RequestError>)> {
-        coop::consume_budget().await;
-        poll_fn(|cx| self.poll_next(cx)).await
+        coop::cooperative(poll_fn(|cx| self.poll_next(cx))).await
     }
 
     /// As [`RequestCollection::recv`].

@@ -15,7 +15,7 @@ use std::task::{Context, Poll, ready};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use partisan_proto::driver::host::{
-    Dispatcher, Intake, Runner, Scope, Step, catch_panic, caught, is_service,
+    Dispatcher, Intake, MAX_RUN_COPIES, Runner, Scope, Step, catch_panic, caught, is_service,
 };
 use partisan_proto::processes::behaviour::Report;
 use partisan_proto::processes::keyed::KeyedError;
@@ -36,6 +36,7 @@ use crate::driver::processes::spawn::{KillOnDrop, Task, task};
 use crate::io::NodeActivity;
 use crate::types::boxed::Boxed;
 use crate::types::error::NodeError;
+use crate::types::scheduling::{pay_units, poll_own_step, poll_pace, try_pace};
 
 /// The maximum number of extra inputs that the lease server handles per visit to the event loop.
 const MAX_INPUTS_PER_VISIT: usize = 256;
@@ -165,6 +166,15 @@ pub(super) struct Waits {
     timer: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
+/// What has happened in one poll of an actor's task.
+#[derive(Default)]
+struct Turn {
+    /// Whether a handler was resumed, has left effects, and is still running.
+    has_resumed_handler: bool,
+    /// Whether a held input was begun although the budget was spent.
+    has_overdrawn: bool,
+}
+
 /// Creates the task for an actor that starts under this name.
 pub(crate) fn actor_task(
     process: Process,
@@ -193,6 +203,8 @@ pub(crate) fn actor_task(
     runner.set_rtt_estimator(driver.rtt.clone());
     runner.set_names(driver.node_names.clone());
     runner.share_status(&driver.host_status);
+    runner.allow_split_steps(&driver.host_status);
+    runner.allow_yields();
     runner.set_mailbox_limit(process.state().mailbox.limit());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
@@ -242,6 +254,7 @@ impl ActorTask {
     /// `None` if the actor must move to the event loop.
     #[inline]
     fn poll(&mut self, task: &mut Context<'_>) -> Poll<Option<ExitReason>> {
+        let mut turn = Turn::default();
         loop {
             if !self.effects.is_empty() {
                 self.perform_here();
@@ -267,7 +280,7 @@ impl ActorTask {
                 return Poll::Pending;
             }
 
-            if !ready!(self.poll_step(task)) {
+            if !ready!(self.poll_step(task, &mut turn)) {
                 return Poll::Ready(Some(ExitReason::Shutdown));
             }
         }
@@ -275,7 +288,7 @@ impl ActorTask {
 
     /// Runs the next step. Returns `false` if no more input can arrive.
     #[inline]
-    fn poll_step(&mut self, task: &mut Context<'_>) -> Poll<bool> {
+    fn poll_step(&mut self, task: &mut Context<'_>, turn: &mut Turn) -> Poll<bool> {
         if self.must_shut_down() {
             // Wait for coop budget first. Without it, tokio's channels would look empty to the
             // actor's final step.
@@ -284,16 +297,29 @@ impl ActorTask {
             return Poll::Ready(true);
         }
 
-        // Resume an actor that waits for a future, before receiving more input.
-        if self.runner.is_waiting() && self.runner.actor().needs_resume(task) {
-            self.step(|runner, step| runner.resume(step, task));
-            if !self.effects.is_empty() || !self.runner.is_waiting() {
-                return Poll::Ready(true);
+        if self.runner.is_step_split() {
+            // Begin one more handler after a refusal. If that is refused too, its server takes in
+            // the mailbox meanwhile, as below.
+            if poll_pace(task).is_pending() && mem::replace(&mut turn.has_overdrawn, true) {
+                return Poll::Pending;
             }
+            self.borrow_effects_buffer();
+            self.step(Runner::continue_step);
+            return Poll::Ready(true);
+        }
+
+        // Resume an actor that waits for a future, before receiving more input.
+        if self.runner.is_waiting() && self.resume(task, turn) {
+            return Poll::Ready(true);
         }
 
         let intake = self.runner.intake();
         let polled = match intake {
+            // A server keeps buffering inputs after its handler was refused. Once that buffer is full,
+            // the exit signal of a shutdown overtakes the mailbox, so `terminate` runs despite a backlog.
+            Intake::All if self.runner.running_handler().is_some() => {
+                self.process.poll_entry_with(poll_own_step, task)
+            }
             Intake::All => self.process.poll_entry(task),
             Intake::Urgent => self.process.poll_urgent(self.runner.actor(), task),
             Intake::Nothing => Poll::Pending,
@@ -309,6 +335,24 @@ impl ActorTask {
             _ => {}
         }
         polled
+    }
+
+    /// Resumes the actor if it was woken. Returns whether that has changed what the task does next.
+    #[inline]
+    fn resume(&mut self, task: &mut Context<'_>, turn: &mut Turn) -> bool {
+        if !self.runner.actor().needs_resume(task) {
+            return false;
+        }
+        if turn.has_resumed_handler {
+            // The handler has woken itself, so it asks to yield.
+            task.waker().wake_by_ref();
+            return false;
+        }
+
+        self.step(|runner, step| runner.resume(step, task));
+        let has_effects = !self.effects.is_empty();
+        turn.has_resumed_handler = has_effects && self.runner.running_handler().is_some();
+        has_effects || !self.runner.is_waiting() || self.runner.is_step_split()
     }
 
     #[inline]
@@ -331,11 +375,15 @@ impl ActorTask {
             let Self { process, runner, effects, .. } = self;
             let driver = Arc::clone(&process.node().driver);
             let id = process.id();
-            with_step(&driver, id, effects, |it| runner.handle_run(it, || next_input(process)));
+            // The caller has paced the first input.
+            let mut is_first = true;
+            let next = || (mem::take(&mut is_first) || try_pace()).then(|| next_input(process))?;
+            with_step(&driver, id, effects, |step| runner.handle_run(step, next));
             process.state().mailbox.set_backlog(runner.backlog());
         } else if let Some(input) = next_input(&mut self.process) {
             self.step(|runner, step| runner.handle(step, input));
         }
+        pay_units(self.runner.copies() / MAX_RUN_COPIES);
     }
 
     #[inline]

@@ -29,7 +29,7 @@ use crate::driver::processes::operations::{Operation, OperationSender};
 use crate::driver::processes::spawn::ExitNotifier;
 use crate::driver::processes::state::ProcessState;
 use crate::types::error::{NodeError, SendError};
-use crate::types::scheduling::{poll_pace, poll_paced};
+use crate::types::scheduling::{poll_own_step, poll_pace, poll_paced};
 
 /// A process: an identity on its node, and a mailbox.
 ///
@@ -208,7 +208,17 @@ impl Process {
     /// arrive.
     #[inline]
     pub(crate) fn poll_entry(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        if self.has_prefetched() { poll_pace(cx).map(|()| true) } else { self.poll_refill(cx) }
+        self.poll_entry_with(poll_pace, cx)
+    }
+
+    /// Like [`Process::poll_entry`], but waits for `pace` before an entry that is at hand.
+    #[inline]
+    pub(super) fn poll_entry_with(
+        &mut self,
+        pace: impl FnOnce(&mut Context<'_>) -> Poll<()>,
+        cx: &mut Context<'_>,
+    ) -> Poll<bool> {
+        if self.has_prefetched() { pace(cx).map(|()| true) } else { self.poll_refill(cx) }
     }
 
     /// Like [`Process::poll_entry`], without registering a waker.
@@ -222,7 +232,7 @@ impl Process {
 
     /// Waits until [`Process::take_urgent`] has a signal. Returns `false` if no more can arrive.
     pub(crate) fn poll_urgent(&mut self, actor: &dyn Actor, cx: &mut Context<'_>) -> Poll<bool> {
-        ready!(poll_pace(cx));
+        ready!(poll_own_step(cx));
         let Self { state, prefetched, signals, revoked, .. } = self;
         state.mailbox.poll_urgent(actor, prefetched, signals, revoked, cx)
     }

@@ -23,13 +23,13 @@ use partisan_proto::{ExitReason, ProcessId, ProcessName};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufRead, AsyncRead, ReadBuf};
 use tokio::sync::mpsc;
-use tokio::task::coop;
 
 use super::StreamError;
 use crate::api::Node;
 use crate::api::process::{Input, Process, SpawnOptions};
 use crate::driver::processes::KillOnDrop;
 use crate::types::error::NodeError;
+use crate::types::scheduling::{poll_pace, poll_unit};
 use crate::types::sync::Mutex;
 
 /// Accepts the streams that are opened to a name: see [`Node::open_stream`]. Dropping it frees the
@@ -151,6 +151,7 @@ async fn receive(
         chunk: Bytes::new(),
         splitter: Splitter::default(),
         consumed: Consumed { to_receiver, unreported: 0, batch_size: max_pieces.div_ceil(4) },
+        is_consuming: false,
         has_ended: false,
         failure: None,
         process,
@@ -170,6 +171,8 @@ pub struct StreamReader {
     chunk: Bytes,
     splitter: Splitter,
     consumed: Consumed,
+    /// Whether bytes were consumed since the buffer was last returned.
+    is_consuming: bool,
     has_ended: bool,
     failure: Option<StreamError>,
     /// Kills the receiving process when the reader is dropped.
@@ -285,7 +288,7 @@ impl StreamReader {
     fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
         if self.has_ended || self.failure.is_some() {
             // Spend coop budget, so that a loop that reads past the end still yields.
-            ready!(coop::poll_proceed(cx)).made_progress();
+            ready!(poll_unit(cx)).pay();
         }
         while self.chunk.is_empty() && !self.has_ended && self.failure.is_none() {
             self.failure = ready!(self.poll_step(cx)).err();
@@ -297,11 +300,11 @@ impl StreamReader {
     fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
         if !self.splitter.is_empty() {
             // A piece can hold thousands of chunks, so each one spends coop budget.
-            let budget = ready!(coop::poll_proceed(cx));
+            let unit = ready!(poll_unit(cx));
             if let Some(chunk) =
                 self.splitter.pop().map_err(|MalformedPiece| StreamError::Malformed)?
             {
-                budget.made_progress();
+                unit.pay();
                 self.chunk = chunk;
                 return Poll::Ready(Ok(()));
             }
@@ -327,12 +330,19 @@ impl StreamReader {
 impl AsyncBufRead for StreamReader {
     fn poll_fill_buf(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<&[u8]>> {
         let reader = self.get_mut();
+        // A new chunk spends budget by itself. An adapter that asks twice for the same bytes may rely
+        // on the second poll being ready.
+        if reader.is_consuming && !reader.chunk.is_empty() {
+            ready!(poll_pace(cx));
+        }
         ready!(reader.poll_chunk(cx))?;
+        reader.is_consuming = false;
         Poll::Ready(Ok(&reader.chunk))
     }
 
     fn consume(mut self: Pin<&mut Self>, amount: usize) {
         self.chunk.advance(amount);
+        self.is_consuming |= amount > 0;
     }
 }
 

@@ -28,6 +28,7 @@ use crate::api::calls::CallOptions;
 use crate::api::process::SpawnOptions;
 use crate::driver::processes::KillOnDrop;
 use crate::types::error::NodeError;
+use crate::types::scheduling::poll_pace;
 
 /// The capacity of the channel to the sending process. Queuing several chunks amortizes task
 /// switches and system calls.
@@ -243,6 +244,7 @@ impl AsyncWrite for StreamWriter {
         cx: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
+        ready!(poll_pace(cx));
         let added = self.chunk.add(data);
         if added > 0 || data.is_empty() {
             return Poll::Ready(Ok(added));

@@ -20,13 +20,12 @@ use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{Instant, NodeId};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
-use tokio::task::coop::poll_proceed;
 
 use crate::config::driver::DriverConfig;
 use crate::driver::connections::PeerLane;
 use crate::driver::messaging::mailbox::NodeFlow;
 use crate::types::id_hasher::BuildFixedHasher;
-use crate::types::scheduling::poll_pace;
+use crate::types::scheduling::{Unit, poll_due_unit, poll_unit};
 use crate::types::sync::Mutex;
 
 /// A subscriber spends one unit of tokio's cooperative budget per this many broadcasts. At one unit
@@ -153,19 +152,19 @@ impl Stream for Broadcasts {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Broadcast>> {
         // Spend coop budget once per batch of broadcasts, so that a busy stream still yields.
-        if self.received == BROADCASTS_PER_BUDGET_UNIT {
-            ready!(poll_proceed(cx)).made_progress();
-            self.received = 0;
-        } else {
-            ready!(poll_pace(cx));
-        }
+        let unit = match self.received {
+            BROADCASTS_PER_BUDGET_UNIT => Some(ready!(poll_unit(cx))),
+            _ => ready!(poll_due_unit(cx)),
+        };
         match self.queue.take(Some(cx.waker())) {
             Taken::Some(broadcast) => {
-                self.received += 1;
+                self.received = self.received % BROADCASTS_PER_BUDGET_UNIT + 1;
+                unit.into_iter().for_each(Unit::pay);
                 Poll::Ready(Some(broadcast))
             }
             Taken::Closed => {
-                ready!(poll_proceed(cx)).made_progress();
+                drop(unit);
+                ready!(poll_unit(cx)).pay();
                 Poll::Ready(None)
             }
             Taken::Nothing => Poll::Pending,

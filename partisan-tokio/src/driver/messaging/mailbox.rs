@@ -33,11 +33,10 @@ use partisan_proto::wire::Destination;
 use partisan_proto::{ChannelId, NodeId, Signal};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
-use tokio::task::coop;
 
 use crate::driver::connections::PeerLane;
 use crate::driver::messaging::mailboxes::{Arrived, Mailboxes};
-use crate::types::scheduling::poll_pace;
+use crate::types::scheduling::{poll_pace, poll_unit};
 use crate::types::sync::Mutex;
 
 /// A message from a node of the cluster, possibly from this node itself.
@@ -409,12 +408,12 @@ impl MailboxQueue {
         cx: &mut Context<'_>,
     ) -> Poll<bool> {
         // Yield cooperatively, so that a mailbox that is never empty cannot starve other tasks.
-        let budget = ready!(coop::poll_proceed(cx));
+        let unit = ready!(poll_unit(cx));
         let outcome = self.take(prefetched, held, Some(cx.waker()));
         if outcome == Taken::Nothing {
             return Poll::Pending;
         }
-        budget.made_progress();
+        unit.pay();
         Poll::Ready(outcome == Taken::Some)
     }
 

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::future::poll_fn;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use core::sync::atomic::{AtomicBool, fence};
+use core::sync::atomic::{AtomicBool, AtomicU8, fence};
 use core::task::{Poll, Waker};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -69,9 +69,14 @@ struct Acts {
 /// steps of the server, as the contract of `Future` requires.
 #[derive(Default)]
 pub(super) struct WakeFlag {
-    is_woken: AtomicBool,
+    /// The bits of a [`Wakes`].
+    wakes: AtomicU8,
     driver: Mutex<Option<Waker>>,
 }
+
+/// Why the engine was woken.
+#[derive(Clone, Copy)]
+pub(super) struct Wakes(u8);
 
 /// A one-shot value, and the waker of the future that awaits it.
 struct Slot<T>(Mutex<(Option<T>, Option<Waker>)>);
@@ -113,16 +118,40 @@ impl Acts {
     }
 }
 
+impl Wakes {
+    /// The handler's waker was woken.
+    const HANDLER: Self = Self(1);
+    /// The context has an action or an exit request for the engine.
+    const WORK: Self = Self(2);
+
+    pub(super) const fn is_any(self) -> bool {
+        self.0 != 0
+    }
+
+    pub(super) const fn is_for_handler(self) -> bool {
+        self.0 & Self::HANDLER.0 != 0
+    }
+}
+
 impl WakeFlag {
     #[inline]
     pub(super) fn is_woken(&self) -> bool {
-        self.is_woken.load(Relaxed)
+        self.wakes.load(Relaxed) != 0
     }
 
-    /// Clears the wake flag, and returns whether it was set.
+    /// Clears the wake flag, and returns why it was set.
     #[inline]
-    pub(super) fn take(&self) -> bool {
-        self.is_woken() && self.is_woken.swap(false, Acquire)
+    pub(super) fn take(&self) -> Wakes {
+        Wakes(if self.is_woken() { self.wakes.swap(0, Acquire) } else { 0 })
+    }
+
+    fn raise(&self, wakes: Wakes) {
+        // A read-modify-write, so that `take` also synchronizes with earlier wakes of other threads.
+        self.wakes.fetch_or(wakes.0, Release);
+        let driver = lock(&self.driver).take();
+        if let Some(driver) = driver {
+            driver.wake();
+        }
     }
 
     /// Forwards the next wake to `driver`.
@@ -137,12 +166,7 @@ impl Wake for WakeFlag {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        // A swap, so that `take` also synchronizes with earlier wakes of other threads.
-        self.is_woken.swap(true, Release);
-        let driver = lock(&self.driver).take();
-        if let Some(driver) = driver {
-            driver.wake();
-        }
+        self.raise(Wakes::HANDLER);
     }
 }
 
@@ -322,7 +346,7 @@ impl AsyncContext {
     /// Like [`AsyncContext::act`], for an action that needs this context. A clone in the action would be a cycle.
     fn queue(&self, act: impl FnOnce(&mut ActorContext<'_>, &Self) + Send + 'static) {
         self.state_for_change().acts.push(Box::new(act));
-        self.waker().wake_by_ref();
+        self.wake_flag().raise(Wakes::WORK);
     }
 
     /// Like [`AsyncContext::act`], but waits for the action and returns its result.
@@ -426,7 +450,7 @@ impl AsyncContext {
     /// Stops the server after the current handler returns.
     pub fn end(&self, reason: ExitReason) {
         self.state_for_change().end.get_or_insert(reason);
-        self.waker().wake_by_ref();
+        self.wake_flag().raise(Wakes::WORK);
     }
 
     /// Sets the current time and the call deadline for a new handler.

@@ -110,6 +110,7 @@ impl<S: AsyncServer> AsyncEngine<S> {
                     resume_unwind(panic)
                 }
             };
+            let has_yielded = shared.wake_flag().take().is_for_handler();
             let has_acted = shared.perform(cx);
 
             match polled {
@@ -124,11 +125,17 @@ impl<S: AsyncServer> AsyncEngine<S> {
                         cx.end_handler();
                     }
                 }
-                // Poll again, because an action that was just performed may have unblocked it.
-                Poll::Pending if has_acted => {}
-                // The handler was woken during the poll, as by a yield.
-                Poll::Pending if yields < MAX_YIELDS && shared.wake_flag().take() => yields += 1,
-                Poll::Pending => return ControlFlow::Continue(()),
+                // An action has unblocked the handler.
+                Poll::Pending if has_acted && shared.wake_flag().is_woken() => {}
+                // This driver may never resume a handler that yields.
+                Poll::Pending if has_acted && !cx.schedule.can_yield => {}
+                Poll::Pending if has_yielded && yields < MAX_YIELDS => yields += 1,
+                Poll::Pending => {
+                    if has_yielded {
+                        shared.waker().wake_by_ref();
+                    }
+                    return ControlFlow::Continue(());
+                }
             }
         }
 
@@ -287,7 +294,7 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         };
         // Register the waker before reading the flag, so that a wake between the two is not lost.
         wake_flag.forward_to(task.waker());
-        if wake_flag.take() { self.run(cx) } else { ControlFlow::Continue(()) }
+        if wake_flag.take().is_any() { self.run(cx) } else { ControlFlow::Continue(()) }
     }
 
     fn stop(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) -> Flow {

@@ -305,9 +305,9 @@ fn a_pending_handler_is_resumed_only_after_a_wake_that_is_forwarded_to_the_drive
 
     for _ in 0..2 {
         server.take_effects();
-        assert!(!server.actor().needs_resume(&task) && !driver.take());
+        assert!(!server.actor().needs_resume(&task) && !driver.take().is_any());
         cx.send(server.other(), Bytes::new());
-        assert!(driver.take() && server.actor().needs_resume(&task));
+        assert!(driver.take().is_any() && server.actor().needs_resume(&task));
         server.resume(&mut task);
         assert!(matches!(server.take_effects()[..], [Effect::Send(_)]));
     }

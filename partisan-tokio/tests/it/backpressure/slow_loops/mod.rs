@@ -2,6 +2,9 @@
 //!
 //! The loops run in virtual time. They are slow because they move the clock without yielding.
 
+mod combined;
+mod servers;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -9,9 +12,10 @@ use std::time::Duration;
 use futures_util::{FutureExt, StreamExt};
 use partisan_tokio::behaviour::{ActorContext, CallResult, Caller, GenServer, Next, Protocol};
 use partisan_tokio::{Node, Overflow, SendOptions};
+use tokio::io::AsyncWriteExt;
 use tokio::task::yield_now;
 
-use crate::support::{me, pass, simulated_pair, start_simulated};
+use crate::support::{me, named, pass, simulated_pair, start_simulated};
 
 const ITEMS: usize = 1_000;
 /// A loop over a channel of tokio does 128 items at a time. Ours takes a few more to notice that it
@@ -34,6 +38,10 @@ struct Runs {
 impl Runs {
     fn on_slow_item(self: &Arc<Self>) {
         compute_for(Duration::from_millis(1));
+        self.on_item();
+    }
+
+    fn on_item(self: &Arc<Self>) {
         let run = self.current.fetch_add(1, Ordering::Relaxed) + 1;
         self.longest.fetch_max(run, Ordering::Relaxed);
         if run == 1 {
@@ -42,8 +50,12 @@ impl Runs {
         }
     }
 
+    fn longest(&self) -> usize {
+        self.longest.load(Ordering::Relaxed)
+    }
+
     fn assert_short(&self, name: &str) {
-        let longest = self.longest.load(Ordering::Relaxed);
+        let longest = self.longest();
         assert!((64..=MAX_RUN).contains(&longest), "{name}: {longest} items without a yield");
     }
 }
@@ -92,6 +104,16 @@ async fn slow_senders_and_their_receivers_yield() {
     let mut broadcasts = b.broadcasts("default", Overflow::Wait).unwrap();
     assert_yields("broadcast", async || a.broadcast("default", &()).await.unwrap()).await;
     assert_yields("broadcasts", async || broadcasts.recv().await.unwrap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_writer_of_small_records_yields() {
+    let (a, b) = simulated_pair().await;
+    let mut listener = b.listen_for_streams(named("records")).await.unwrap();
+    let opening = a.open_stream((b.id(), named("records")), &(), Duration::from_secs(5));
+    let (writer, _reader) = tokio::join!(opening, listener.accept());
+    let mut writer = writer.unwrap();
+    assert_yields("write", async || writer.write_all(&[0; 10]).await.unwrap()).await;
 }
 
 #[derive(Debug)]

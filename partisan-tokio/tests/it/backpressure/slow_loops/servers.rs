@@ -1,0 +1,275 @@
+//! Busy servers and forwarders let other tasks run, hand over their replies, and still terminate.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+use std::time::Duration;
+use std::{fmt, mem};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{
+    ExitReason, Keyed, KeyedOptions, Node, ProcessId, ServerHandle, StartOptions,
+};
+use serde::{Deserialize, Serialize};
+use tokio::task::coop::unconstrained;
+use tokio::task::yield_now;
+
+use super::{ITEMS, Runs, compute_for};
+use crate::support::{me, pass, simulated_pair, start_simulated};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+const NAP: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+enum Job {
+    Nothing,
+    /// Awaits a timer, so that the server holds the inputs behind it.
+    Nap,
+    Compute,
+    ComputeForLong,
+    ComputeThenCast,
+    CastThenCompute,
+    /// Takes the reply to the oldest open call, if that has arrived.
+    CollectReply,
+    SendAndYield(ProcessId),
+    SendAndWakeItself(ProcessId),
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    runs: Arc<Runs>,
+    open_calls: Mutex<OpenCalls>,
+    prompt_replies: AtomicUsize,
+    has_terminated: AtomicBool,
+}
+
+#[derive(Default)]
+struct OpenCalls(VecDeque<BoxFuture<'static, ()>>);
+
+impl fmt::Debug for OpenCalls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} calls", self.0.len())
+    }
+}
+
+#[derive(Debug)]
+struct Worker {
+    shared: Arc<Shared>,
+    audit: Option<ServerHandle<Self>>,
+}
+
+impl Protocol for Worker {
+    type Call = Job;
+    type Reply = ();
+    type Cast = Job;
+}
+
+impl AsyncServer for Worker {
+    async fn handle_call(&mut self, job: Job, cx: &AsyncContext) {
+        self.handle_cast(job, cx).await;
+    }
+
+    async fn handle_cast(&mut self, job: Job, cx: &AsyncContext) {
+        match job {
+            Job::Nothing => {}
+            Job::Nap => tokio::time::sleep(NAP).await,
+            Job::Compute => self.shared.runs.on_slow_item(),
+            Job::ComputeForLong => compute_for(Duration::from_millis(20)),
+            Job::ComputeThenCast => {
+                self.shared.runs.on_slow_item();
+                self.audit().await;
+            }
+            Job::CastThenCompute => {
+                self.audit().await;
+                self.shared.runs.on_slow_item();
+            }
+            Job::CollectReply => {
+                let call = self.shared.open_calls.lock().unwrap().0.pop_front().unwrap();
+                let has_arrived = call.now_or_never().is_some();
+                self.shared.prompt_replies.fetch_add(has_arrived.into(), Ordering::Relaxed);
+            }
+            Job::SendAndYield(to) | Job::SendAndWakeItself(to) => {
+                for _ in 0..ITEMS {
+                    cx.send(to, Bytes::new());
+                    self.shared.runs.on_item();
+                    match job {
+                        Job::SendAndYield(_) => yield_now().await,
+                        _ => wake_itself().await,
+                    }
+                }
+            }
+        }
+    }
+
+    async fn terminate(&mut self, _: &ExitReason, _: &AsyncContext) {
+        self.shared.has_terminated.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Worker {
+    async fn audit(&self) {
+        self.audit.as_ref().unwrap().cast(&Job::Nothing).await;
+    }
+}
+
+/// Yields as the libraries do that know no runtime.
+async fn wake_itself() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+async fn start_worker(node: &Node) -> (ServerHandle<Worker>, Arc<Shared>) {
+    let audit = Worker { shared: Arc::default(), audit: None };
+    let audit = Some(node.start_async_server(audit).await.unwrap());
+    let shared = Arc::<Shared>::default();
+    let worker = Worker { shared: Arc::clone(&shared), audit };
+    let worker = node.start_server_with(StartOptions::default().trap_exit(), worker).await.unwrap();
+    (worker.with_timeout(HOUR), shared)
+}
+
+/// Queues calls behind one that awaits. Each of their handlers must find the reply of the one before.
+async fn assert_prompt_replies<F>(shared: &Shared, call: impl Fn(Job) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    const CALLS: usize = 300;
+    call(Job::Nothing).await;
+    for job in [Job::Nap].into_iter().chain([Job::CollectReply; CALLS]) {
+        let mut call = unconstrained(call(job)).boxed();
+        assert!(call.as_mut().now_or_never().is_none());
+        shared.open_calls.lock().unwrap().0.push_back(call);
+    }
+    call(Job::Nothing).await;
+    assert_eq!(shared.prompt_replies.load(Ordering::Relaxed), CALLS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reply_arrives_before_the_next_held_input_begins() {
+    let node = start_simulated("a@one").await;
+    let (worker, shared) = start_worker(&node).await;
+    let call = |job| {
+        let worker = worker.clone();
+        async move { worker.call(&job).await.unwrap() }
+    };
+    assert_prompt_replies(&shared, call).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reply_of_a_keyed_server_arrives_before_its_next_held_input_begins() {
+    let node = start_simulated("a@one").await;
+    let leases = node.leases(LeaseOptions::single_node(&node.name())).await.unwrap();
+    let shared = Arc::<Shared>::default();
+    let of_worker = Arc::clone(&shared);
+    let create = move |_| Worker { shared: Arc::clone(&of_worker), audit: None };
+    let workers = Keyed::start(&leases, KeyedOptions::new("workers").unwrap(), create).await;
+    let workers = workers.unwrap().with_timeout(HOUR);
+    let call = |job| {
+        let workers = workers.clone();
+        async move { workers.call("one", &job).await.unwrap() }
+    };
+    assert_prompt_replies(&shared, call).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_with_slow_handlers_yields_among_its_held_inputs() {
+    for job in [Job::Compute, Job::ComputeThenCast, Job::CastThenCompute] {
+        let node = start_simulated("a@one").await;
+        let (worker, shared) = start_worker(&node).await;
+        worker.cast(&Job::Nap).await;
+        for _ in 0..ITEMS {
+            worker.cast(&job).await;
+        }
+        worker.call(&Job::Nothing).await.unwrap();
+        shared.runs.assert_short(&format!("{job:?}"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_sends_and_yields_lets_other_tasks_run() {
+    let node = start_simulated("a@one").await;
+    let mut receiver = me(&node).await;
+    // The engine polls a handler that wakes itself up to 65 times in each of two steps.
+    for (job, max_run) in
+        [(Job::SendAndYield(receiver.id()), 2), (Job::SendAndWakeItself(receiver.id()), 130)]
+    {
+        let (worker, shared) = start_worker(&node).await;
+        worker.call(&job).await.unwrap();
+        assert!(shared.runs.longest() <= max_run, "{job:?}: {} yields", shared.runs.longest());
+        assert_eq!(std::iter::from_fn(|| receiver.try_receive()).count(), ITEMS);
+    }
+}
+
+/// Each backlog takes three times as long as `process_grace`.
+#[tokio::test(start_paused = true)]
+async fn a_server_whose_handlers_yield_terminates_despite_a_long_backlog() {
+    for (first, job) in [
+        (Job::Nothing, Job::ComputeThenCast),
+        (Job::Nap, Job::ComputeThenCast),
+        (Job::Nap, Job::CastThenCompute),
+    ] {
+        let node = start_simulated("a@one").await;
+        let (worker, shared) = start_worker(&node).await;
+        worker.cast(&first).await;
+        for _ in 0..15_000 {
+            worker.cast(&job).await;
+        }
+        pass(Duration::from_secs(2)).await;
+        node.shutdown().await;
+        assert!(shared.has_terminated.load(Ordering::Relaxed), "{first:?}, then {job:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_terminates_after_held_inputs_that_outlast_the_grace_period() {
+    let node = start_simulated("a@one").await;
+    let (worker, shared) = start_worker(&node).await;
+    for job in [Job::Nap].into_iter().chain([Job::ComputeForLong; ITEMS]) {
+        worker.cast(&job).await;
+    }
+    pass(2 * NAP).await;
+    node.shutdown().await;
+    assert!(shared.has_terminated.load(Ordering::Relaxed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forwarder_yields_during_a_burst_to_many_members() {
+    const MEMBERS: usize = 1_024;
+    const MESSAGES: usize = 200;
+    let (a, b) = simulated_pair().await;
+    let group = b.group("all").await.unwrap();
+    let mut members = Vec::new();
+    for _ in 0..MEMBERS {
+        members.push(me(&b).await);
+        group.join(members[members.len() - 1].id()).await.unwrap();
+    }
+    let group = a.group("all").await.unwrap();
+    pass(Duration::from_secs(5)).await;
+
+    // Without a yield of the sender, the messages arrive together.
+    let burst = async {
+        for _ in 0..MESSAGES {
+            group.send(&()).await.unwrap();
+        }
+    };
+    unconstrained(burst).await;
+
+    let mut batches = Vec::new();
+    while batches.iter().sum::<usize>() < MESSAGES {
+        members[0].receive().await;
+        batches.push(1 + std::iter::from_fn(|| members[0].try_receive()).count());
+    }
+    assert!(batches.iter().all(|batch| *batch <= 130), "{batches:?}");
+}
