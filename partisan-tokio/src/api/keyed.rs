@@ -9,6 +9,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use partisan_proto::driver::services::{CallLanes, Locations, SharedLocations};
 use partisan_proto::processes::behaviour::{Engine, Messages, Protocol, ServerRef};
 use partisan_proto::processes::client::{self, ServiceError};
@@ -426,14 +427,15 @@ fn spawn_router<'a>(
         let spawned = node.spawn_owned_task(spawn, |process| {
             let task = actor_task(process, router, Some(&name));
             Box::pin(async {
-                if released.await.is_ok() {
-                    task.await;
+                if let Ok(starting) = released.await {
+                    // The first poll of the task starts the router.
+                    join(task, async { drop(starting) }).await;
                 }
             })
         });
         let mut guard = spawned.await?;
         guard.release();
-        _ = release.send(());
+        _ = release.send(node.driver.overviews.expect_server());
         Ok((guard.process(), locations, counts))
     })
 }

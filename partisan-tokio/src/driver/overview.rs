@@ -19,6 +19,7 @@ use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::Serial;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ExitReason, Instant, ProcessId};
+use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::driver::calls::keyed::KeyedStats;
@@ -29,7 +30,7 @@ use crate::types::sync::Mutex;
 const CHUNK: usize = 1_024;
 /// How long an overview is cached, per full [`CHUNK`] of mailboxes, groups and topics.
 const TTL_PER_CHUNK: Duration = Duration::from_millis(2);
-/// How long an overview waits for the event loop.
+/// How long an overview waits for the event loop, or for a server that is starting.
 const EVENT_LOOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Server = Mutex<Box<dyn Actor>>;
@@ -48,8 +49,18 @@ pub(crate) struct Overviews {
     pub(crate) lost_address: Mutex<Option<String>>,
     /// Whether the core has ever had a concern. Until then, no overview involves the event loop.
     has_had_concerns: AtomicBool,
-    /// The cached overview and its expiry time. Locked while the next one is collected.
-    last: AssertUnwindSafe<tokio::sync::Mutex<(Overview, Option<Instant>)>>,
+    /// Counts the servers that overviews have waited for. Each holds a receiver until it has started.
+    starts: AssertUnwindSafe<watch::Sender<u64>>,
+    /// Locked while the next overview is collected.
+    last: AssertUnwindSafe<tokio::sync::Mutex<Option<Cached>>>,
+}
+
+#[derive(Debug)]
+struct Cached {
+    overview: Overview,
+    expires_at: Instant,
+    /// The value of [`Overviews::starts`] before it was collected.
+    starts: u64,
 }
 
 /// A built-in server behind a lock, so that an overview can inspect it between two steps.
@@ -70,6 +81,14 @@ impl Overviews {
         all.get(kind).cloned().unwrap_or_else(|| Arc::clone(all.entry(kind.into()).or_default()))
     }
 
+    /// Makes overviews wait until the result is dropped, after the first step of a server whose
+    /// starter does not wait for it.
+    pub(crate) fn expect_server(&self) -> watch::Receiver<u64> {
+        let starting = self.starts.subscribe();
+        self.starts.send_modify(|starts| *starts += 1);
+        starting
+    }
+
     /// Returns an actor that behaves as `server` does, and appears in overviews.
     pub(crate) fn inspected(&self, server: Box<dyn Actor>) -> Box<dyn Actor> {
         let server = Arc::new(Mutex::new(server));
@@ -81,9 +100,15 @@ impl Overviews {
 impl Driver {
     pub(crate) async fn overview(&self) -> Overview {
         let mut cache = self.overviews.last.lock().await;
-        let (cached, expires_at) = &*cache;
-        if expires_at.is_some_and(|expires_at| self.clock() < expires_at) {
-            return cached.clone();
+        let starts = *self.overviews.starts.borrow();
+        if let Some(cached) = &*cache
+            && cached.starts == starts
+            && self.clock() < cached.expires_at
+        {
+            return cached.overview.clone();
+        }
+        if !self.overviews.starts.is_closed() {
+            _ = tokio::time::timeout(EVENT_LOOP_TIMEOUT, self.overviews.starts.closed()).await;
         }
 
         let mut overview = Overview::default();
@@ -109,7 +134,8 @@ impl Driver {
 
         // Cache a larger overview for longer, because it costs more to compute.
         let chunks = u32::try_from(size(&overview) / CHUNK).unwrap_or(u32::MAX);
-        *cache = (overview.clone(), Some(self.clock() + TTL_PER_CHUNK * chunks));
+        let expires_at = self.clock() + TTL_PER_CHUNK * chunks;
+        *cache = Some(Cached { overview: overview.clone(), expires_at, starts });
         overview
     }
 
@@ -193,6 +219,12 @@ impl Actor for Inspected {
     fn needs_resume(&self, task: &Context<'_>) -> bool {
         self.server.lock().needs_resume(task)
     }
+
+    fn can_split_steps(&self) -> bool {
+        false
+    }
+
+    fn continue_step(&mut self, _: &mut ActorContext<'_>) {}
 
     fn direct_delivery(&self) -> Option<Arc<dyn DirectDelivery>> {
         self.server.lock().direct_delivery()

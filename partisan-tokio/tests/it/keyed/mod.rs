@@ -20,7 +20,7 @@ use partisan_tokio::{
 use tokio::sync::{Barrier, Mutex, mpsc};
 
 use crate::support::{
-    DEADLINE, LONG_TIMEOUT, driver, eventually, joined, simulated, skip, tcp_config,
+    DEADLINE, LONG_TIMEOUT, driver, eventually, joined, me, pass, simulated, skip, tcp_config,
 };
 
 #[derive(Debug)]
@@ -247,4 +247,26 @@ async fn a_timer_outlasts_the_idle_timeout_and_fires_at_its_wall_clock_time() {
     bells.call_with("1", &time, DEADLINE).await.unwrap();
     let rung = tokio::time::timeout(DEADLINE, rings.recv()).await.unwrap().unwrap();
     assert!(time <= rung && rung <= now());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_overview_lists_a_kind_as_soon_as_it_has_started() {
+    let cluster = simulated(1, 1, Config::default()).await;
+    let node = cluster.node(0);
+    let leases = node.leases(LeaseOptions::single_node(&node.name())).await.unwrap();
+    // The overview of this many processes is cached.
+    let mut processes = Vec::new();
+    for _ in 0..2_000 {
+        processes.push(me(node).await);
+    }
+    assert!(node.overview().await.keyed.is_empty());
+
+    let options = KeyedOptions::new("counters").unwrap();
+    let _host = Keyed::start(&leases, options, |it| Counter(it, 0)).await.unwrap();
+    assert_eq!(node.overview().await.keyed.len(), 1);
+
+    drop(processes);
+    pass(Duration::from_secs(1)).await;
+    let _client = Keyed::<Counter>::client(node, KeyedOptions::new("others").unwrap()).await;
+    assert_eq!(node.overview().await.keyed.len(), 2);
 }
