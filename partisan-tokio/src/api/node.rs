@@ -47,7 +47,7 @@ use crate::types::scheduling::Budget;
 /// |---|---|---|
 /// | the subscribers of a topic | [`Topic::publish`](crate::Topic::publish) | |
 /// | the processes of a group | [`Group::send`](crate::Group::send) | skipping full receivers: [`offer`](crate::Group::offer) |
-/// | a server | [`ServerHandle::cast`](crate::behaviour::ServerHandle::cast) | on many nodes: [`servers`](Self::servers). Keyed servers take no casts |
+/// | a server | [`ServerHandle::cast`](crate::behaviour::ServerHandle::cast) | without waiting: [`try_cast`](crate::behaviour::ServerHandle::try_cast); on many nodes: [`servers`](Self::servers). Keyed servers take no casts |
 /// | a node, or a mailbox on it | [`send`](Self::send) | to a process: [`send_to`](Self::send_to); without waiting: [`try_send`](Self::try_send) |
 /// | a node, with an acknowledgment | [`send_reliable`](Self::send_reliable) | many at once: [`begin_reliable`](Self::begin_reliable) |
 /// | all nodes | [`broadcast`](Self::broadcast) | |

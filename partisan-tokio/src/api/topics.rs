@@ -29,6 +29,7 @@ use crate::driver::connections::{MIN_SHARED_PAYLOAD, Payload};
 use crate::driver::sending::Envelope;
 use crate::driver::services::{PublishLock, Services};
 use crate::types::boxed::Boxed;
+use crate::types::scheduling::poll_unit;
 use crate::types::sync::RwLock;
 use crate::{
     Node, NodeError, Process, RequestError, SendError, SendOptions, ServerStartError, SpawnOptions,
@@ -218,7 +219,8 @@ impl<T> Topic<T> {
     ///
     /// # Cancel safety
     /// This method is not cancel safe. If the future is dropped, some nodes may already have the
-    /// message, and the subscribers that miss it are notified.
+    /// message, and the subscribers that miss it are notified. The first poll can return `Pending`
+    /// although there is room, to let other tasks run, so `now_or_never` can drop the message.
     ///
     /// # Errors
     /// [`TopicError`]. It is not an error if a subscriber's node is down.
@@ -414,6 +416,34 @@ impl<T: DeserializeOwned> Subscriber<T> {
     pub async fn recv(&mut self) -> Option<TopicEvent<T>> {
         self.next().await
     }
+
+    /// Receives the next event if one is queued, without waiting. `None` does not say whether the
+    /// subscription has ended; [`Subscriber::recv`] does.
+    pub fn try_recv(&mut self) -> Option<TopicEvent<T>> {
+        while self.process.as_mut()?.prefetch() {
+            if let Some(event) = self.take_prefetched() {
+                return Some(event);
+            }
+        }
+        None
+    }
+
+    /// Takes the next entry. Returns `None` if it is no event, or if it ends the subscription.
+    #[inline]
+    fn take_prefetched(&mut self) -> Option<TopicEvent<T>> {
+        let process = self.process.as_mut()?;
+        let event = process.read_event(TopicEvent::read_unnamed).or_else(|| {
+            process.try_receive().map(|input| TopicEvent::read_unnamed(input.payload()?))
+        });
+        // The outer `None` is a process that has exited, and the inner one an input that is no event.
+        match event {
+            None | Some(Some(TopicEvent::Ended)) => {
+                self.process = None;
+                None
+            }
+            Some(event) => event,
+        }
+    }
 }
 
 impl<T: DeserializeOwned> Stream for Subscriber<T> {
@@ -421,20 +451,14 @@ impl<T: DeserializeOwned> Stream for Subscriber<T> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         while let Some(process) = &mut self.process {
-            let event = ready!(process.poll_entry(cx)).then(|| {
-                process.read_event(TopicEvent::read_unnamed).or_else(|| {
-                    process.try_receive().map(|input| TopicEvent::read_unnamed(input.payload()?))
-                })
-            });
-            // The outer `None` is a closed mailbox, and the inner one an input that is no event.
-            match event.flatten() {
-                None | Some(Some(TopicEvent::Ended)) => self.process = None,
-                Some(Some(event)) => return Poll::Ready(Some(event)),
-                Some(None) => {}
+            if !ready!(process.poll_entry(cx)) {
+                self.process = None;
+            } else if let Some(event) = self.take_prefetched() {
+                return Poll::Ready(Some(event));
             }
         }
         // The subscription has ended. Spend coop budget, so that a polling loop still yields.
-        ready!(coop::poll_proceed(cx)).made_progress();
+        ready!(poll_unit(cx)).pay();
         Poll::Ready(None)
     }
 }

@@ -340,3 +340,22 @@ async fn a_cast_does_not_wait_for_another_tasks_casts_to_dead_nodes() {
     expect_cast(&mut server, 7).await;
     assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn try_cast_overtakes_no_cast_that_waits_for_its_session() {
+    let [here, there, _hub] = distant_star().await;
+    let mut server = me(&there).await;
+    let handle = here.server(ServerRef::<Numbers>::new(server.id()));
+    handle.cast(&0).await;
+    handle.cast(&1).await;
+
+    let mut refusals = 0;
+    while handle.try_cast(&2).is_err() {
+        refusals += 1;
+        pass(Duration::from_millis(1)).await;
+    }
+    assert!(refusals > 0);
+    for number in 0..3 {
+        expect_cast(&mut server, number).await;
+    }
+}

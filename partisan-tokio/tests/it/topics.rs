@@ -470,3 +470,45 @@ async fn a_peer_with_stalled_connections_blocks_neither_publishing_nor_subscribi
     soon(a.topic::<()>("new").await.unwrap().subscribe()).await.unwrap();
     assert!(a.is_connected(b.id()));
 }
+
+#[tokio::test]
+async fn try_recv_takes_the_queued_events_without_waiting() {
+    let (a, b) = pair().await;
+    let mut subscriber = b.topic::<u32>("numbers").await.unwrap().subscribe().await.unwrap();
+    let topic = a.topic::<u32>("numbers").await.unwrap();
+    assert_eq!(subscriber.try_recv(), None);
+
+    for number in 0..1_000 {
+        topic.publish(&number).await.unwrap();
+    }
+    for number in 0..1_000 {
+        let event = match subscriber.try_recv() {
+            Some(event) => Some(event),
+            None => soon(subscriber.recv()).await,
+        };
+        assert_eq!(event, Some(Message(number)));
+    }
+    assert_eq!(subscriber.try_recv(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn try_recv_reports_a_loss_and_survives_the_end_of_its_subscription() {
+    let cluster = simulated(1, 1, Config::default()).await;
+    let topic = cluster.node(0).topic::<u32>("numbers").await.unwrap();
+    let small = SpawnOptions::default().mailbox(2, 1 << 20);
+    let mut subscriber = topic.subscribe_with(WhenFull::Miss, small).await.unwrap();
+    for number in 0..5 {
+        topic.publish(&number).await.unwrap();
+    }
+
+    let mut events = Vec::new();
+    for _ in 0..2 {
+        pass(SECOND).await;
+        events.extend(std::iter::from_fn(|| subscriber.try_recv()));
+    }
+    assert_eq!(events, [Message(0), Message(1), Missed(3)]);
+
+    cluster.node(0).shutdown().await;
+    assert_eq!(subscriber.try_recv(), None);
+    assert_eq!(subscriber.recv().await, None);
+}

@@ -15,7 +15,7 @@ use partisan_proto::processes::behaviour::{
 };
 use partisan_proto::types::{Target, write_whole};
 use partisan_proto::wire::{Destination, ProcessAt};
-use partisan_proto::{ChannelId, ExitReason, ProcessId};
+use partisan_proto::{ChannelId, CommandError, ExitReason, ProcessId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -326,7 +326,9 @@ impl<P: Protocol> ServerHandle<P> {
     /// them. To wait for them, call the server or `stop` it first.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the cast is sent whole or not at all.
+    /// If the future is dropped, the cast is sent whole or not at all. The first poll can return
+    /// `Pending` although there is room, to let other tasks run. So code that cannot await should use
+    /// [`ServerHandle::try_cast`] instead of `now_or_never`.
     pub async fn cast(&self, cast: &P::Cast) {
         let is_for_group = false;
         let sent = match ServerRef::<P>::write_cast_to(cast, payloads::store) {
@@ -338,22 +340,52 @@ impl<P: Protocol> ServerHandle<P> {
         }
     }
 
+    /// Sends a cast as [`ServerHandle::cast`] does, but never waits, so it also works outside async
+    /// code. It overtakes no cast that has returned.
+    ///
+    /// ```
+    /// # use partisan_tokio::behaviour::{Messages, ServerHandle};
+    /// # use partisan_tokio::SendError;
+    /// fn on_row(indexer: &ServerHandle<Messages<(), (), String>>, row: String) -> Result<(), SendError> {
+    ///     match indexer.try_cast(&row) {
+    ///         Err(error) if error.is_full() => Ok(eprintln!("the indexer is behind; skipping {row}")),
+    ///         result => result,
+    ///     }
+    /// }
+    /// ```
+    ///
+    /// Unlike `cast`, it queues nothing for a node that is still connecting, and it can reach the
+    /// server before a monitor or link that you have just set.
+    ///
+    /// # Errors
+    /// As [`Node::try_send`]; [`SendError::is_full`] is true under backpressure, and while an earlier
+    /// operation of this handle is queued for the event loop. After an error the cast was not sent,
+    /// and does not count in `casts_lost`. It is not an error if the server has exited.
+    pub fn try_cast(&self, cast: &P::Cast) -> Result<(), SendError> {
+        let payload = ServerRef::<P>::write_cast_to(cast, payloads::store);
+        let payload = payload.map_err(SendError::Encode)?;
+        let to = self.server.target().node();
+        // A cast whose future was dropped may still be on its way through the event loop.
+        if self.node.order.is_behind() {
+            return Err(CommandError::QueueFull(to).into());
+        }
+        self.node.try_send_bytes(to, &payload, &self.send_options())
+    }
+
     pub(super) async fn send(
         &self,
         mut payload: Bytes,
         is_for_group: bool,
     ) -> Result<(), SendError> {
-        let Lane { channel, key } = self.server.routed_lane();
-
         poll_fn(poll_pace).await;
 
         // Fast path: push straight into a local mailbox, if that overtakes no queued operation.
-        if channel == ChannelId::DEFAULT
+        if self.server.routed_lane().channel == ChannelId::DEFAULT
             && !self.node.is_behind()
             && let Some(mailbox) = self.mailbox()
         {
             let driver = &self.node.driver;
-            let lane = connections::PeerLane::local(self.node.id, channel);
+            let lane = connections::PeerLane::local(self.node.id, ChannelId::DEFAULT);
             let at = |serial| ProcessAt { birth: driver.mailboxes.birth(), serial };
             let to = || mailbox.owner.map(at).map(Destination::Process).unwrap_or_default();
             let deliver = |payload| mailbox.push_local(lane, payload);
@@ -363,12 +395,16 @@ impl<P: Protocol> ServerHandle<P> {
             }
         }
 
-        let relay = false;
-        let target = self.server.target();
-        let options =
-            SendOptions::from_parts(channel, key, relay).with_destination(Destination::of(target));
+        let to = self.server.target().node();
         // Boxed to keep the future of a local cast small.
-        Box::pin(self.node.cast_bytes(target.node(), payload, is_for_group, &options)).await
+        Box::pin(self.node.cast_bytes(to, payload, is_for_group, &self.send_options())).await
+    }
+
+    fn send_options(&self) -> SendOptions {
+        let Lane { channel, key } = self.server.routed_lane();
+        let relay = false;
+        let destination = Destination::of(self.server.target());
+        SendOptions::from_parts(channel, key, relay).with_destination(destination)
     }
 
     /// Stops the server with this exit reason, and waits for it to exit (`gen_server:stop/3`).

@@ -3,6 +3,7 @@
 mod async_handlers;
 mod behaviours;
 mod suspension;
+mod try_cast;
 
 use std::time::Duration;
 
