@@ -105,8 +105,12 @@ impl RelayBuffers {
     /// so that a suspended server blocks no publisher for good.
     pub(super) fn could_overtake(&self, now: Instant, server: ProcessId) -> bool {
         let newest = self.by_server.get(&server).and_then(|buffer| buffer.copies.back());
-        newest.is_some_and(|copy| !copy.is_old(now))
-            || (self.released.contains(server) && !self.released.is_overdue(now))
+        newest.is_some_and(|copy| !copy.is_old(now)) || self.awaits_confirmation(now, server)
+    }
+
+    /// Whether the released copies for a server are unconfirmed, and may still be on their way.
+    pub(super) fn awaits_confirmation(&self, now: Instant, server: ProcessId) -> bool {
+        self.released.contains(server) && !self.released.is_overdue(now)
     }
 
     /// Whether a copy of this length can be buffered. A subscriber that applies backpressure needs

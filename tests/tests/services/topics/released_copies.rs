@@ -91,8 +91,7 @@ fn no_publisher_waits_for_the_confirmation_of_a_subscriber_that_has_unsubscribed
 #[test]
 #[ignore = "long tier"]
 fn no_publication_overtakes_the_buffers_of_many_nodes_on_a_slow_uplink() {
-    // From 18 nodes on, a burst of large messages can make the publisher skip a node.
-    Sweep::new(0..tier::pick(4, 8)).once().run(async |simulation: Simulation| -> Outcome {
+    Sweep::new(0..tier::pick(4, 12)).once().run(async |simulation: Simulation| -> Outcome {
         let seed = simulation.seed() as usize;
         let count = [200, 10, 4][seed % 3];
         let mut star = Star::start(&simulation, 10 + seed).await?;

@@ -162,6 +162,16 @@ impl TopicServer {
         }
 
         let has_waited = now.since(since) >= POLL_INTERVAL;
+        // The released copies for other nodes may fill the queue to the relay, and a probe would wait
+        // behind them too. That is no stall of this node, and the publication waits for them anyway.
+        let is_unconfirmed = |it: &Receiver| self.buffers.awaits_confirmation(now, it.server);
+        if way == CopyWay::Relayed
+            && has_waited
+            && self.audiences.receivers(topic).iter().any(is_unconfirmed)
+        {
+            return way;
+        }
+
         let obstacle = Obstacle { lane: watched_lane, unseen_bytes: 0, has_waited };
         peer.progress.on_copy(way);
         match way {
