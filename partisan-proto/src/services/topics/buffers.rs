@@ -20,7 +20,6 @@ use super::{TopicName, WhenFull, record};
 use crate::interface::Lane;
 use crate::processes::ActorContext;
 use crate::types::ordered::OrderedMap;
-use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant, ProcessId};
 
 /// The most copies that are buffered for one node.
@@ -65,7 +64,8 @@ struct BufferedCopy {
 struct Released {
     /// By server and feed.
     feeds: OrderedMap<(ProcessId, u64), ReleasedFeed>,
-    /// How long they may make no progress, before their confirmations count as lost.
+    /// How long they may make no progress, before their confirmations count as lost. It does not
+    /// shrink as nodes confirm, because on a slow uplink the last copy takes as long as the first.
     timeout: Duration,
     progress_at: Instant,
 }
@@ -78,7 +78,6 @@ struct ReleasedFeed {
     lane: Lane,
     /// The watermark that follows them.
     next: Stamp,
-    bytes: usize,
 }
 
 impl RelayBuffers {
@@ -143,16 +142,20 @@ impl RelayBuffers {
 
     /// Sends the copies for a server, and a watermark behind those of each feed.
     pub(super) fn release(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
-        let Some(Buffer { copies, .. }) = self.by_server.remove(&server) else { return };
+        let Some(Buffer { copies, bytes }) = self.by_server.remove(&server) else { return };
         let released = &mut self.released;
+        if released.feeds.is_empty() {
+            released.timeout = cx.rtt().scale(NODE_PATIENCE);
+        }
+        released.timeout += POLL_INTERVAL * bytes.div_ceil(BYTES_PER_POLL) as u32;
+        released.progress_at = cx.now();
+
         for BufferedCopy { topic, forwarder, lane, parts, .. } in copies {
             let payload = Bytes::from(parts.concat());
             if let Some((stamp, _)) = record::take(&mut &payload[..]) {
                 let next = Stamp { number: stamp.number + 1, ..stamp };
-                let new = ReleasedFeed { topic, forwarder, lane, next, bytes: 0 };
-                let feed = released.feeds.entry((server, stamp.feed)).or_insert(new);
-                feed.next = next;
-                feed.bytes += payload.len();
+                let feed = ReleasedFeed { topic, forwarder, lane, next };
+                released.feeds.insert((server, stamp.feed), feed);
             }
             let relay = true;
             send(cx, forwarder, lane, relay, payload);
@@ -160,8 +163,6 @@ impl RelayBuffers {
         for feed in released.feeds_of(server) {
             send_watermark(cx, feed.forwarder, feed.lane, feed.next);
         }
-        released.progress_at = cx.now();
-        released.update_timeout(cx.rtt());
     }
 
     /// Handles a forwarder's confirmation that a feed has reached `stamp`.
@@ -208,11 +209,10 @@ impl RelayBuffers {
     }
 
     /// Forgets the servers that are gone, and the confirmations that are lost.
-    pub(super) fn prune(&mut self, now: Instant, rtt: Rtt, is_present: impl Fn(ProcessId) -> bool) {
+    pub(super) fn prune(&mut self, now: Instant, is_present: impl Fn(ProcessId) -> bool) {
         let is_overdue = self.released.is_overdue(now);
         self.by_server.retain(|server, _| is_present(*server));
         self.released.feeds.retain(|(server, _), _| is_present(*server) && !is_overdue);
-        self.released.update_timeout(rtt);
     }
 }
 
@@ -223,14 +223,6 @@ impl Released {
 
     fn feeds_of(&self, server: ProcessId) -> impl Iterator<Item = &ReleasedFeed> {
         self.feeds.range((server, 0)..=(server, u64::MAX)).map(|(_, feed)| feed)
-    }
-
-    /// Allows time for all unconfirmed bytes, because they share the uplink, and the confirmations
-    /// can pause for long on a slow one.
-    fn update_timeout(&mut self, rtt: Rtt) {
-        let bytes: usize = self.feeds.values().map(|feed| feed.bytes).sum();
-        self.timeout =
-            rtt.scale(NODE_PATIENCE) + POLL_INTERVAL * bytes.div_ceil(BYTES_PER_POLL) as u32;
     }
 
     fn is_overdue(&self, now: Instant) -> bool {

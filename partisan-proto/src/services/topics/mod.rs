@@ -161,8 +161,12 @@
 //! grace period. With a grace period under 1.7 s, nothing is buffered.
 //!
 //! Later copies for a node wait until its forwarders have confirmed the buffered ones, or have ended.
-//! Without any confirmation they wait 0.7 s, plus 0.1 s for each 32 KiB that is unconfirmed. Beyond
-//! 256 KiB, each forwarder's share counts only up to 16 KiB plus its longest copy.
+//! The wait also ends when no node has confirmed anything for 0.7 s, plus 0.1 to 0.8 s for each buffer
+//! that was sent: 0.1 s per 32 KiB, rounded up. So if a crash or a reset loses a confirmation, a
+//! publication after 20 full buffers waits about 17 s.
+//!
+//! Probes and relayed copies share the publisher's uplink. If a backlog there delays them by more
+//! than 0.7 s, publishers can skip a healthy node that they reach by relay.
 //!
 //! Actors and endpoints publish through their node's topic server, which judges progress only by
 //! acknowledgments. It may therefore skip a healthy node whose lane is congested with other

@@ -422,16 +422,14 @@ fn a_relay_buffer_is_bounded_and_later_copies_wait_for_the_confirmation_of_its_r
     assert!(buffers.is_empty());
 }
 
-/// Buffers copies of the topic "t" for the forwarder 5 on each of these nodes.
-fn fill_buffers(nodes: Range<u64>, count: u64, length: usize) -> RelayBuffers {
+/// Buffers a copy of the topic "t" for the forwarder 5 on each of these nodes.
+fn fill_buffers(nodes: Range<u64>, length: usize) -> RelayBuffers {
     let mut audiences = Audiences::default();
     nodes.for_each(|node| audiences.set(process(node, 1), topic("t"), Some(Serial(5))));
     let mut buffers = RelayBuffers::default();
-    for number in 0..count {
-        let parts = [publication(stamp(1, number), &"x".repeat(length)), Bytes::new()];
-        for to in audiences.receivers(&topic("t")) {
-            buffers.push(Instant::ZERO, &topic("t"), to, Lane::default(), parts.clone());
-        }
+    let parts = [publication(stamp(1, 0), &"x".repeat(length)), Bytes::new()];
+    for to in audiences.receivers(&topic("t")) {
+        buffers.push(Instant::ZERO, &topic("t"), to, Lane::default(), parts.clone());
     }
     buffers
 }
@@ -443,7 +441,7 @@ fn the_copies_for_a_forwarder_that_has_ended_are_forgotten() {
         for (name, forwarder, is_kept) in
             [("t", None, false), ("t", Some(6), false), ("t", Some(5), true), ("other", None, true)]
         {
-            let mut buffers = fill_buffers(2..4, 1, 10);
+            let mut buffers = fill_buffers(2..4, 10);
             if is_released {
                 Bench::new().step(|cx| buffers.release(cx, server));
             }
@@ -456,21 +454,19 @@ fn the_copies_for_a_forwarder_that_has_ended_are_forgotten() {
 }
 
 #[test]
-fn a_lost_confirmation_is_awaited_only_for_the_unconfirmed_bytes() {
+fn a_lost_confirmation_is_awaited_for_as_long_as_all_released_buffers_may_need() {
     // Each case has ten nodes. The first few of them confirm.
-    for (count, length, confirming, millis) in
-        [(1, 240_000, 0, 8_100), (1, 240_000, 9, 1_500), (1, 10, 0, 800)]
-    {
-        let mut buffers = fill_buffers(0..10, count, length);
+    for (length, confirming, millis) in [(240_000, 0, 8_700), (240_000, 9, 8_700), (10, 0, 1_700)] {
+        let mut buffers = fill_buffers(0..10, length);
         (0..10).for_each(|node| Bench::new().step(|cx| buffers.release(cx, process(node, 1))));
         for node in 0..confirming {
-            buffers.on_confirmed(Instant::ZERO, process(node, 1), stamp(1, count));
+            buffers.on_confirmed(Instant::ZERO, process(node, 1), stamp(1, 1));
         }
-        buffers.prune(Instant::ZERO, Rtt::default(), |_| true);
+        buffers.prune(Instant::ZERO, |_| true);
 
         let at = |it| Instant::ZERO + Duration::from_millis(it);
         let waits = [millis - 1, millis].map(|it| buffers.could_overtake(at(it), process(9, 1)));
-        assert_eq!(waits, [true, false], "{count} of {length} bytes");
+        assert_eq!(waits, [true, false], "{length} bytes, {confirming} confirm");
     }
 }
 

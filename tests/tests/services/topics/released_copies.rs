@@ -44,14 +44,14 @@ impl Star {
     }
 
     /// Publishes a burst while the servers stall, so that it is buffered for every subscriber.
-    async fn buffer_burst(&self, simulation: &Simulation, count: usize) -> Outcome {
+    async fn buffer_burst(&self, simulation: &Simulation, count: usize, bytes: usize) -> Outcome {
         self.servers.iter().for_each(|server| simulation.network().pause(server.id()));
         // The first four copies are relayed at once.
         for _ in 0..4 {
             self.topic.publish(&String::new()).await?;
         }
         for _ in 0..count {
-            self.topic.publish(&"x".repeat(BURST_BYTES / count)).await?;
+            self.topic.publish(&"x".repeat(bytes / count)).await?;
         }
         self.servers.iter().for_each(|server| simulation.network().resume(server.id()));
         Ok(())
@@ -70,6 +70,17 @@ impl Star {
         }
         Ok(longest)
     }
+
+    /// Checks that each subscriber gets this many messages without a loss.
+    async fn expect_messages(&mut self, count: usize) -> Outcome {
+        for subscriber in &mut self.subscribers {
+            for _ in 0..count {
+                let event = timeout(MINUTE, subscriber.recv()).await?;
+                assert!(matches!(event, Some(TopicEvent::Message(_))), "{event:?}");
+            }
+        }
+        Ok(())
+    }
 }
 
 #[test]
@@ -77,7 +88,7 @@ fn no_publisher_waits_for_the_confirmation_of_a_subscriber_that_has_unsubscribed
     Sweep::new(0..tier::pick(1, 24)).once().run(async |simulation: Simulation| -> Outcome {
         let seed = simulation.seed() as usize;
         let mut star = Star::start(&simulation, 2 + seed).await?;
-        star.buffer_burst(&simulation, [10, 200, 1][seed % 3]).await?;
+        star.buffer_burst(&simulation, [10, 200, 1][seed % 3], BURST_BYTES).await?;
 
         // The news of it reaches the publisher before the copies are sent, or afterward.
         pass(LATENCY * (seed as u32 % 4)).await;
@@ -96,16 +107,35 @@ fn no_publication_overtakes_the_buffers_of_many_nodes_on_a_slow_uplink() {
         let count = [200, 10, 4][seed % 3];
         let mut star = Star::start(&simulation, 10 + seed).await?;
         simulation.network().limit_uplink(star.publisher.id(), Some(125_000));
-        star.buffer_burst(&simulation, count).await?;
+        star.buffer_burst(&simulation, count, BURST_BYTES).await?;
         pass(SECOND / 2).await;
         star.topic.publish(&"last".into()).await?;
-
-        for subscriber in &mut star.subscribers {
-            for _ in 0..4 + count + 1 {
-                let event = timeout(MINUTE, subscriber.recv()).await?;
-                assert!(matches!(event, Some(TopicEvent::Message(_))), "{event:?}");
-            }
-        }
-        Ok(())
+        star.expect_messages(4 + count + 1).await
     });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn no_healthy_node_is_skipped_while_the_buffers_cross_a_slow_uplink() {
+    const LATER_MESSAGES: usize = 40;
+    for (nodes, count, bytes, uplink) in [
+        // The copies for the other nodes fill the queue to the relay.
+        (6, 1, BURST_BYTES, 125_000),
+        // Each buffer is too small to be confirmed before its end.
+        (20, 8, 8_000, 50_000),
+        // The last copy takes longer than its own bytes would allow for.
+        (8, 1, 120_000, 65_000),
+    ] {
+        Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+            let mut star = Star::start(&simulation, nodes).await?;
+            simulation.network().limit_uplink(star.publisher.id(), Some(uplink));
+            star.buffer_burst(&simulation, count, bytes).await?;
+            pass(SECOND / 2).await;
+            for _ in 0..LATER_MESSAGES {
+                star.topic.publish(&"last".into()).await?;
+                pass(ms(50)).await;
+            }
+            star.expect_messages(4 + count + LATER_MESSAGES).await
+        });
+    }
 }

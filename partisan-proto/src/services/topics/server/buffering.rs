@@ -55,7 +55,7 @@ impl TopicServer {
     /// Makes a leave or a shutdown wait for as long as publishers would wait without a buffer.
     pub(super) fn poll_buffers(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
-        self.buffers.prune(now, self.rtt, |server| self.peers.contains_key(&server));
+        self.buffers.prune(now, |server| self.peers.contains_key(&server));
 
         let mut has_released = false;
         let mut awaits_reply = false;
