@@ -128,6 +128,7 @@ impl Forwarder {
         message: &mut Bytes,
     ) -> Option<()> {
         let key = self.deliver_run(cx.runs?, from, message, |_| true)?;
+        cx.count_copies(self.subscribers.len());
         if let Some(feed) = self.feeds.get_mut(&key).filter(|it| it.must_confirm(cx.now(), 0)) {
             feed.confirm(cx, from.0, &self.topic, key);
         }
