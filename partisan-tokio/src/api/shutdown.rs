@@ -52,5 +52,7 @@ impl Node {
         let mut stopped = self.driver.stopped.subscribe();
         // This cannot fail: `self` holds the sender.
         let _ = stopped.wait_for(|stopped| *stopped).await;
+        // Pay afterward, so that this costs nothing as an idle branch of a `select!`.
+        self.budget.spend().await;
     }
 }

@@ -19,12 +19,12 @@ use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::Serial;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ExitReason, Instant, ProcessId};
-use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::driver::calls::keyed::KeyedStats;
 use crate::driver::event_loop::LoopRequest;
 use crate::types::sync::Mutex;
+use crate::types::watch;
 
 /// How many mailboxes are read under one lock of the directory.
 const CHUNK: usize = 1_024;
@@ -49,17 +49,27 @@ pub(crate) struct Overviews {
     pub(crate) lost_address: Mutex<Option<String>>,
     /// Whether the core has ever had a concern. Until then, no overview involves the event loop.
     has_had_concerns: AtomicBool,
-    /// Counts the servers that overviews have waited for. Each holds a receiver until it has started.
-    starts: AssertUnwindSafe<watch::Sender<u64>>,
+    starts: Arc<AssertUnwindSafe<watch::Sender<Starts>>>,
     /// Locked while the next overview is collected.
     last: AssertUnwindSafe<tokio::sync::Mutex<Option<Cached>>>,
 }
+
+/// Counts the servers that overviews wait for.
+#[derive(Clone, Copy, Debug, Default)]
+struct Starts {
+    begun: u64,
+    finished: u64,
+}
+
+/// Makes overviews wait until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Starting(Arc<AssertUnwindSafe<watch::Sender<Starts>>>);
 
 #[derive(Debug)]
 struct Cached {
     overview: Overview,
     expires_at: Instant,
-    /// The value of [`Overviews::starts`] before it was collected.
+    /// The value of [`Starts::begun`] before it was collected.
     starts: u64,
 }
 
@@ -81,12 +91,10 @@ impl Overviews {
         all.get(kind).cloned().unwrap_or_else(|| Arc::clone(all.entry(kind.into()).or_default()))
     }
 
-    /// Makes overviews wait until the result is dropped, after the first step of a server whose
-    /// starter does not wait for it.
-    pub(crate) fn expect_server(&self) -> watch::Receiver<u64> {
-        let starting = self.starts.subscribe();
-        self.starts.send_modify(|starts| *starts += 1);
-        starting
+    /// Announces a server whose starter does not wait for its first step. Drop the result after that step.
+    pub(crate) fn expect_server(&self) -> Starting {
+        self.starts.send_modify(|starts| starts.begun += 1);
+        Starting(Arc::clone(&self.starts))
     }
 
     /// Returns an actor that behaves as `server` does, and appears in overviews.
@@ -97,18 +105,26 @@ impl Overviews {
     }
 }
 
+impl Drop for Starting {
+    fn drop(&mut self) {
+        self.0.send_modify(|starts| starts.finished += 1);
+    }
+}
+
 impl Driver {
     pub(crate) async fn overview(&self) -> Overview {
         let mut cache = self.overviews.last.lock().await;
-        let starts = *self.overviews.starts.borrow();
+        let Starts { begun: starts, finished } = *self.overviews.starts.borrow();
         if let Some(cached) = &*cache
             && cached.starts == starts
             && self.clock() < cached.expires_at
         {
             return cached.overview.clone();
         }
-        if !self.overviews.starts.is_closed() {
-            _ = tokio::time::timeout(EVENT_LOOP_TIMEOUT, self.overviews.starts.closed()).await;
+        if finished < starts {
+            let mut changes = self.overviews.starts.subscribe();
+            let started = changes.wait_for(|starts| starts.finished == starts.begun);
+            _ = tokio::time::timeout(EVENT_LOOP_TIMEOUT, started).await;
         }
 
         let mut overview = Overview::default();

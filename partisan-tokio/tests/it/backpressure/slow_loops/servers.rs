@@ -78,7 +78,7 @@ impl AsyncServer for Worker {
     async fn handle_cast(&mut self, job: Job, cx: &AsyncContext) {
         match job {
             Job::Nothing => {}
-            Job::Nap => tokio::time::sleep(NAP).await,
+            Job::Nap => cx.sleep(NAP).await,
             Job::Compute => self.shared.runs.on_slow_item(),
             Job::ComputeForLong => compute_for(Duration::from_millis(20)),
             Job::ComputeThenCast => {
