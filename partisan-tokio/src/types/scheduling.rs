@@ -156,6 +156,16 @@ pub(crate) fn poll_own_step(cx: &mut Context<'_>) -> Poll<()> {
     Poll::Ready(())
 }
 
+/// Pays a unit that is already due, before an operation that spends the budget only later. That
+/// operation then overtakes none that was refused.
+#[inline]
+pub(crate) fn poll_debt(cx: &mut Context<'_>) -> Poll<()> {
+    if PACE.with(|pace| pace.is_unit_due.get()) {
+        ready!(poll_unit(cx)).pay();
+    }
+    Poll::Ready(())
+}
+
 /// Like [`poll_pace`], for code that returns to its task's loop instead of waiting.
 #[inline]
 pub(crate) fn try_pace() -> bool {

@@ -7,7 +7,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use super::*;
 use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
 
-/// Counts its casts. The first one sleeps for a second.
+/// Counts its calls. The first one sleeps for a second.
 #[derive(Debug)]
 struct Sleeper(Arc<AtomicUsize>);
 
@@ -18,9 +18,7 @@ impl Protocol for Sleeper {
 }
 
 impl AsyncServer for Sleeper {
-    async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
-
-    async fn handle_cast(&mut self, (): (), cx: &AsyncContext) {
+    async fn handle_call(&mut self, (): (), cx: &AsyncContext) {
         if self.0.load(Relaxed) == 0 {
             cx.sleep(SECOND).await;
         }
@@ -29,7 +27,7 @@ impl AsyncServer for Sleeper {
 }
 
 #[test]
-fn each_held_input_is_a_step_and_the_usual_loop_drains_them_all() {
+fn each_reply_ends_a_step_and_the_usual_loop_drains_all_held_inputs() {
     let mut net = cluster(1, |_, options| options.limits.turn_steps = 3);
     let now = net.now();
     let me = attach(&mut net, 0);
@@ -38,7 +36,7 @@ fn each_held_input_is_a_step_and_the_usual_loop_drains_them_all() {
     let sleeper = net[0].spawn(now, sleeper, SpawnOptions::default()).unwrap();
     for _ in 0..20 {
         net[0]
-            .act(now, me, |cx| ServerRef::<Sleeper>::new(sleeper).cast(cx, &()))
+            .act(now, me, |cx| ServerRef::<Sleeper>::new(sleeper).call(cx, &(), None).map(drop))
             .unwrap()
             .unwrap();
     }

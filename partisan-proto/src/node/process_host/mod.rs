@@ -91,7 +91,7 @@ pub struct ProcessHost {
     rtt: RttEstimator,
     node_names: NodeNames,
     status: HostStatus,
-    /// Whether each held input of a behavior gets a step of its own.
+    /// Whether behaviors split their steps at each reply.
     splits_steps: bool,
     last_serial: u64,
     processes: OrderedMap<Serial, Process>,
@@ -517,8 +517,8 @@ impl ProcessHost {
         Self { time_of_day, ..self }
     }
 
-    /// Gives each held input of a behavior a step of its own, so that a reply does not wait for the
-    /// handlers behind it. [`ProcessHost::peek`] does not show those steps.
+    /// Lets behaviors split their steps at each reply, so that the reply does not wait for the held
+    /// inputs behind it. [`ProcessHost::peek`] does not show the later parts of a step.
     pub(crate) fn with_split_steps(self) -> Self {
         Self { splits_steps: true, ..self }
     }

@@ -73,6 +73,8 @@ pub struct Behaviour<E> {
     is_paced: bool,
     /// Whether a timer is set to drain the next batch of held inputs.
     has_drain_timer: bool,
+    /// Whether the exit signal of a parent or of the node is among the held inputs.
+    holds_parent_exit: bool,
     /// Returns the failure for a request that does not decode.
     refusal: fn() -> Failure,
     /// The input that is being handled. It is kept for the crash report.
@@ -116,6 +118,7 @@ impl<E: Engine> Behaviour<E> {
             has_reported_drop: false,
             is_paced: false,
             has_drain_timer: false,
+            holds_parent_exit: false,
             refusal: || Failure::NotUnderstood,
             handling: None,
             reported: false,
@@ -548,7 +551,7 @@ impl<E: Engine> Actor for Behaviour<E> {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         if self.has_drain_timer && held::is_drain_timer(&input) {
             self.has_drain_timer = false;
-            return self.continue_step(cx);
+            return self.drain_held(cx);
         }
 
         // A new input must not overtake the held ones.
@@ -574,8 +577,7 @@ impl<E: Engine> Actor for Behaviour<E> {
     }
 
     fn continue_step(&mut self, cx: &mut ActorContext<'_>) {
-        let has_handled = false;
-        self.drain_from(cx, has_handled);
+        self.drain_held(cx);
     }
 
     fn is_waiting(&self) -> bool {

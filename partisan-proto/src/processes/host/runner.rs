@@ -44,7 +44,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     clock: TimeOfDay,
     rtt: Option<RttEstimator>,
     names: Option<NodeNames>,
-    /// `None` unless the actor is a supervisor or splits its steps.
+    /// `None` unless the actor is a supervisor.
     status: Option<HostStatus>,
     schedule: Schedule,
     mailbox_limit: Load,
@@ -172,20 +172,15 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// Tells a supervisor about its driver. Other actors do not need it.
     #[doc(hidden)]
     pub fn share_status(&mut self, status: &HostStatus) {
-        if self.supervisor().is_some() {
-            self.status = Some(status.clone());
-        }
+        self.status = self.supervisor().map(|_| status.clone());
     }
 
-    /// Lets a behavior end its step before each held input, so that a reply does not wait for the
-    /// handlers behind it. While [`Runner::is_step_split`] is true, the driver's next step must then
+    /// Lets a behavior split its step at each reply, so that the reply does not wait for the held
+    /// inputs behind it. While [`Runner::is_step_split`] is true, the driver's next step must then
     /// be [`Runner::continue_step`], even if the output is congested.
     #[doc(hidden)]
-    pub fn allow_split_steps(&mut self, status: &HostStatus) {
-        if caught(|| self.actor.can_split_steps()) == Some(true) {
-            self.schedule.can_split = true;
-            self.status.get_or_insert_with(|| status.clone());
-        }
+    pub fn allow_split_steps(&mut self) {
+        self.schedule.can_split = caught(|| self.actor.can_split_steps()).unwrap_or_default();
     }
 
     /// Lets an async handler yield although it has queued an action. The driver must call
@@ -336,7 +331,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         });
     }
 
-    /// Lets the actor handle the held input before which it has split its step.
+    /// Lets the actor go on with the step that it has split.
     #[doc(hidden)]
     pub fn continue_step(&mut self, step: Step<'_>) {
         self.schedule.is_split = false;
@@ -460,7 +455,10 @@ impl<A: Actor + ?Sized> Runner<A> {
             notify_panic(&mut cx, text, catch, &mut |cx, reason| actor.panicked(cx, reason));
             state = caught(|| (actor.is_waiting(), actor.backlog(), actor.running_handler()));
         }
+        // A handler counts as running until its step is over, so that a shutdown waits for all parts.
+        let unfinished = self.running_handler.filter(|_| cx.schedule.is_split);
         (self.is_waiting, self.backlog, self.running_handler) = state.unwrap_or_default();
+        self.running_handler = self.running_handler.or(unfinished);
         self.schedule = cx.schedule;
 
         // An actor that is finishing exits once no handler is running.

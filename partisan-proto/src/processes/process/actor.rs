@@ -78,8 +78,8 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         false
     }
 
-    /// Handles the next held input, after the driver has performed the effects of a step that was
-    /// split before it.
+    /// Goes on with the held inputs, after the driver has performed the effects of a step that was
+    /// split at a reply.
     #[doc(hidden)]
     fn continue_step(&mut self, cx: &mut ActorContext<'_>) {
         _ = cx;
@@ -370,15 +370,9 @@ impl<'a> ActorContext<'a> {
         self.rtt.map(RttEstimator::get).unwrap_or_default()
     }
 
-    /// Whether the node spawns no more processes because it shuts down. Only supervisors and actors
-    /// that split their steps are told.
+    /// Whether the node spawns no more processes because it shuts down. Only supervisors are told.
     pub(crate) fn is_node_stopping(&self) -> bool {
         self.status.as_ref().is_some_and(HostStatus::is_stopping)
-    }
-
-    /// Whether this step has replied to a request.
-    pub(crate) fn has_replied(&self) -> bool {
-        self.effects.iter().rev().any(|it| matches!(it, Effect::Act(ProcessAct::Reply { .. })))
     }
 
     /// Returns the identifier of this process (`self/0`).

@@ -1,6 +1,7 @@
 //! How an actor's work is divided into steps.
 
-use super::ActorContext;
+use super::{ActorContext, Effect};
+use crate::interface::ProcessAct;
 
 /// What the driver allows an actor, and what the current step has asked of the driver.
 #[derive(Clone, Copy, Debug, Default)]
@@ -16,15 +17,14 @@ pub(crate) struct Schedule {
 }
 
 impl ActorContext<'_> {
-    /// Asks the driver to perform the effects so far, and then to continue the step. Returns `false`
-    /// if the actor must go on now instead.
-    ///
-    /// No step is split at a shutdown, because a kill between its parts would prevent `terminate`.
+    /// Splits the step if it has replied since `mark`, and if the driver allows that. The driver then
+    /// performs the effects so far, and continues the step. Returns whether the actor must return now.
     #[inline]
-    pub(crate) fn try_split_step(&mut self) -> bool {
-        let can_split = self.schedule.can_split && !self.is_node_stopping();
-        self.schedule.is_split |= can_split;
-        can_split
+    pub(crate) fn split_after_reply(&mut self, mark: usize) -> bool {
+        let is_reply = |effect: &Effect| matches!(effect, Effect::Act(ProcessAct::Reply { .. }));
+        let is_split = self.schedule.can_split && self.effects_since(mark).iter().any(is_reply);
+        self.schedule.is_split |= is_split;
+        is_split
     }
 
     /// Counts copies that the step has added to mailboxes, so that a run of them stays short.

@@ -177,15 +177,12 @@ impl KeyedProcess {
     }
 
     /// Lets the behavior handle its deferred inputs. A handler may take long, so the next one
-    /// begins in the same step only if no reply would wait for it, and if the clocks show that the
-    /// last lease check is still valid.
+    /// begins in the same step only if the clocks show that the last lease check is still valid,
+    /// and if no reply would wait for it.
     #[inline]
     fn take_due_inputs(&mut self, cx: &mut ActorContext<'_>) {
-        while self.has_due_input() {
-            let is_split = cx.schedule.can_split && cx.has_replied() && cx.try_split_step();
-            if is_split || !self.try_admit_input(cx) {
-                return;
-            }
+        let mut mark = 0;
+        while self.try_admit_input(cx) {
             let is_checked = self.kind.options.clocks.read().is_some_and(|reading| {
                 let tenure = &self.activity().tenure;
                 let (steady, _) = reading;
@@ -196,6 +193,10 @@ impl KeyedProcess {
             if !is_checked {
                 return self.check_within(cx, Duration::ZERO);
             }
+            if cx.split_after_reply(mark) {
+                return;
+            }
+            mark = cx.mark();
             self.begin_due_input(cx);
         }
     }
@@ -602,10 +603,7 @@ impl Actor for KeyedProcess {
     }
 
     fn continue_step(&mut self, cx: &mut ActorContext<'_>) {
-        if self.suspended.is_none() && !self.is_over() && self.check_tenure(cx) {
-            if self.try_admit_input(cx) {
-                self.begin_due_input(cx);
-            }
+        if self.suspended.is_none() && !self.is_over() {
             self.settle(cx);
         }
     }

@@ -32,7 +32,7 @@ use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::types::boxed::Boxed;
 use crate::types::error::SendError;
 use crate::types::payloads;
-use crate::types::scheduling::poll_pace;
+use crate::types::scheduling::{poll_debt, poll_pace};
 
 /// A handle to a local or remote server with the protocol `P`.
 ///
@@ -228,6 +228,7 @@ impl<P: Protocol> ServerHandle<P> {
         call: &P::Call,
         options: CallOptions,
     ) -> Result<P::Reply, RequestError> {
+        poll_fn(poll_debt).await;
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
         let driver = &self.node.driver;
         let target = self.server.target();
@@ -341,7 +342,7 @@ impl<P: Protocol> ServerHandle<P> {
     }
 
     /// Sends a cast as [`ServerHandle::cast`] does, but never waits, so it also works outside async
-    /// code. It overtakes no cast that has returned.
+    /// code. It overtakes no earlier `ServerHandle::cast` that has returned.
     ///
     /// ```
     /// # use partisan_tokio::behaviour::{Messages, ServerHandle};

@@ -11,6 +11,7 @@ use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -36,10 +37,12 @@ use crate::driver::processes::spawn::{KillOnDrop, Task, task};
 use crate::io::NodeActivity;
 use crate::types::boxed::Boxed;
 use crate::types::error::NodeError;
-use crate::types::scheduling::{pay_units, poll_own_step, poll_pace, try_pace};
+use crate::types::scheduling::{pay_units, poll_own_step, try_pace};
 
 /// The maximum number of extra inputs that the lease server handles per visit to the event loop.
 const MAX_INPUTS_PER_VISIT: usize = 256;
+/// How long a split step may keep the receivers of its replies from running on other threads.
+const MAX_REPLY_DELAY: Duration = Duration::from_millis(1);
 
 /// # Actors
 impl Node {
@@ -171,8 +174,8 @@ pub(super) struct Waits {
 struct Turn {
     /// Whether a handler was resumed, has left effects, and is still running.
     has_resumed_handler: bool,
-    /// Whether a held input was begun although the budget was spent.
-    has_overdrawn: bool,
+    /// When a split step began, or last released the tasks that it had woken.
+    released_at: Option<Instant>,
 }
 
 /// Creates the task for an actor that starts under this name.
@@ -203,7 +206,7 @@ pub(crate) fn actor_task(
     runner.set_rtt_estimator(driver.rtt.clone());
     runner.set_names(driver.node_names.clone());
     runner.share_status(&driver.host_status);
-    runner.allow_split_steps(&driver.host_status);
+    runner.allow_split_steps();
     runner.allow_yields();
     runner.set_mailbox_limit(process.state().mailbox.limit());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
@@ -298,13 +301,7 @@ impl ActorTask {
         }
 
         if self.runner.is_step_split() {
-            // Begin one more handler after a refusal. If that is refused too, its server takes in
-            // the mailbox meanwhile, as below.
-            if poll_pace(task).is_pending() && mem::replace(&mut turn.has_overdrawn, true) {
-                return Poll::Pending;
-            }
-            self.borrow_effects_buffer();
-            self.step(Runner::continue_step);
+            self.continue_step(turn);
             return Poll::Ready(true);
         }
 
@@ -335,6 +332,21 @@ impl ActorTask {
             _ => {}
         }
         polled
+    }
+
+    /// Goes on with a step that was split at a reply. It does not yield first, because a shutdown
+    /// that began meanwhile could kill a server that would otherwise run its `terminate`.
+    fn continue_step(&mut self, turn: &mut Turn) {
+        let driver = &self.process.node().driver;
+        let now = driver.clock();
+        if now.since(*turn.released_at.get_or_insert(now)) >= MAX_REPLY_DELAY {
+            // Tokio keeps the task that a reply has woken in a slot that no other thread can steal
+            // from (its LIFO slot), until a newer task displaces it.
+            driver.runtime.spawn(async {});
+            turn.released_at = Some(now);
+        }
+        self.borrow_effects_buffer();
+        self.step(Runner::continue_step);
     }
 
     /// Resumes the actor if it was woken. Returns whether that has changed what the task does next.

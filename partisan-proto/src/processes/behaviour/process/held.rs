@@ -23,7 +23,7 @@ pub(super) fn is_drain_timer(input: &Input) -> bool {
 
 impl<E: Engine> Behaviour<E> {
     /// Makes the caller responsible for draining held inputs with [`Behaviour::take_due_input`].
-    /// By default the behavior drains them, and may not read the clock between them.
+    /// By default many are handled in one step, without a new clock reading between them.
     pub(crate) const fn pace(&mut self) {
         self.is_paced = true;
     }
@@ -88,22 +88,16 @@ impl<E: Engine> Behaviour<E> {
         }
     }
 
-    /// Handles the due inputs after a handler has ended, in further steps if the driver allows that.
-    #[inline]
     pub(super) fn drain_held(&mut self, cx: &mut ActorContext<'_>) {
-        if !self.held.is_empty() {
-            let has_handled = true;
-            self.drain_from(cx, has_handled);
-        }
-    }
-
-    /// `has_handled` says whether this step has run a handler already.
-    pub(super) fn drain_from(&mut self, cx: &mut ActorContext<'_>, mut has_handled: bool) {
         let mut budget = if cx.is_congested { 0 } else { MAX_BATCH };
+        let mut mark = 0;
         while !self.is_paced && self.has_due_input() && !cx.is_finishing() {
-            if core::mem::replace(&mut has_handled, true) && cx.try_split_step() {
+            // A kill between the parts of a step would keep a held exit signal from running `terminate`.
+            if !self.holds_parent_exit && cx.split_after_reply(mark) {
                 return;
             }
+            mark = cx.mark();
+
             // Inputs beyond `max_held` stand in for the mailbox, so backpressure applies to them.
             if self.statistics.held > self.max_held as u64 {
                 if budget == 0 || self.has_drain_timer {
@@ -147,7 +141,9 @@ impl<E: Engine> Behaviour<E> {
             }
             Input::Message { .. } if is_full => return self.on_dropped(cx),
             Input::Message { .. } | Input::Request { .. } => self.statistics.held += 1,
-            Input::Signal(_) => {}
+            Input::Signal(_) => {
+                self.holds_parent_exit |= self.parent_exit_reason(cx, &input).is_some();
+            }
         }
 
         self.held_requests += u32::from(matches!(input, Input::Request { .. }));

@@ -405,3 +405,20 @@ async fn joined_publications_keep_their_order() {
         assert_joined_in_order(name, publish, subscriber.map(number_of_event)).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_does_not_overtake_a_cast_that_was_refused() {
+    let (a, b) = simulated_pair().await;
+    for host in [&a, &b] {
+        let (sender, mut received) = mpsc::unbounded_channel();
+        let server = host.start_async_server(Collector(sender)).await.unwrap();
+        let server = a.server(server.reference().clone());
+
+        while tokio::task::coop::has_budget_remaining() {
+            consume_budget().await;
+        }
+        compute_for(SETTLE);
+        future::join(server.cast(&0), server.call(&1)).await.1.unwrap();
+        assert_eq!([received.try_recv(), received.try_recv()], [Ok(0), Ok(1)]);
+    }
+}

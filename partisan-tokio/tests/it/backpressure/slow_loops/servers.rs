@@ -10,11 +10,11 @@ use std::{fmt, mem};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join_all};
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
 use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::{
-    ExitReason, Keyed, KeyedOptions, Node, ProcessId, ServerHandle, StartOptions,
+    ExitReason, Keyed, KeyedOptions, Node, ProcessId, RequestHandle, ServerHandle, StartOptions,
 };
 use serde::{Deserialize, Serialize};
 use tokio::task::coop::unconstrained;
@@ -140,6 +140,15 @@ async fn start_worker(node: &Node) -> (ServerHandle<Worker>, Arc<Shared>) {
     (worker.with_timeout(HOUR), shared)
 }
 
+async fn start_keyed_workers(node: &Node) -> (Keyed<Worker>, Arc<Shared>) {
+    let leases = node.leases(LeaseOptions::single_node(&node.name())).await.unwrap();
+    let shared = Arc::<Shared>::default();
+    let of_worker = Arc::clone(&shared);
+    let create = move |_| Worker { shared: Arc::clone(&of_worker), audit: None };
+    let workers = Keyed::start(&leases, KeyedOptions::new("workers").unwrap(), create).await;
+    (workers.unwrap().with_timeout(HOUR), shared)
+}
+
 /// Queues calls behind one that awaits. Each of their handlers must find the reply of the one before.
 async fn assert_prompt_replies<F>(shared: &Shared, call: impl Fn(Job) -> F)
 where
@@ -170,12 +179,7 @@ async fn a_reply_arrives_before_the_next_held_input_begins() {
 #[tokio::test(start_paused = true)]
 async fn the_reply_of_a_keyed_server_arrives_before_its_next_held_input_begins() {
     let node = start_simulated("a@one").await;
-    let leases = node.leases(LeaseOptions::single_node(&node.name())).await.unwrap();
-    let shared = Arc::<Shared>::default();
-    let of_worker = Arc::clone(&shared);
-    let create = move |_| Worker { shared: Arc::clone(&of_worker), audit: None };
-    let workers = Keyed::start(&leases, KeyedOptions::new("workers").unwrap(), create).await;
-    let workers = workers.unwrap().with_timeout(HOUR);
+    let (workers, shared) = start_keyed_workers(&node).await;
     let call = |job| {
         let workers = workers.clone();
         async move { workers.call("one", &job).await.unwrap() }
@@ -184,17 +188,12 @@ async fn the_reply_of_a_keyed_server_arrives_before_its_next_held_input_begins()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_with_slow_handlers_yields_among_its_held_inputs() {
-    for job in [Job::Compute, Job::ComputeThenCast, Job::CastThenCompute] {
-        let node = start_simulated("a@one").await;
-        let (worker, shared) = start_worker(&node).await;
-        worker.cast(&Job::Nap).await;
-        for _ in 0..ITEMS {
-            worker.cast(&job).await;
-        }
-        worker.call(&Job::Nothing).await.unwrap();
-        shared.runs.assert_short(&format!("{job:?}"));
-    }
+async fn a_keyed_server_with_slow_handlers_yields_among_its_held_inputs() {
+    let node = start_simulated("a@one").await;
+    let (workers, shared) = start_keyed_workers(&node).await;
+    let jobs = [Job::Nap].iter().chain(&[Job::Compute; 20]);
+    try_join_all(jobs.map(|job| workers.call("one", job))).await.unwrap();
+    assert!(shared.runs.longest() <= 2, "{} handlers without a yield", shared.runs.longest());
 }
 
 #[tokio::test(start_paused = true)]
@@ -232,16 +231,31 @@ async fn a_server_whose_handlers_yield_terminates_despite_a_long_backlog() {
     }
 }
 
+/// Queues jobs that take 20 s behind one that awaits, so that the server holds them.
+async fn hold_long_jobs(worker: &ServerHandle<Worker>, as_calls: bool) -> Vec<RequestHandle<()>> {
+    let mut calls = Vec::new();
+    worker.cast(&Job::Nap).await;
+    for _ in 0..ITEMS {
+        match as_calls {
+            true => calls.push(worker.send_request(&Job::ComputeForLong, HOUR).await.unwrap()),
+            false => worker.cast(&Job::ComputeForLong).await,
+        }
+    }
+    calls
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_server_terminates_after_held_inputs_that_outlast_the_grace_period() {
-    let node = start_simulated("a@one").await;
-    let (worker, shared) = start_worker(&node).await;
-    for job in [Job::Nap].into_iter().chain([Job::ComputeForLong; ITEMS]) {
-        worker.cast(&job).await;
+    // The shutdown is requested before or after the server has begun with the held inputs.
+    for (delay, as_calls) in [NAP / 2, 2 * NAP].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let node = start_simulated("a@one").await;
+        let (worker, shared) = start_worker(&node).await;
+        let _calls = hold_long_jobs(&worker, as_calls).await;
+        pass(delay).await;
+        node.shutdown().await;
+        assert!(shared.has_terminated.load(Ordering::Relaxed), "after {delay:?}, {as_calls}");
     }
-    pass(2 * NAP).await;
-    node.shutdown().await;
-    assert!(shared.has_terminated.load(Ordering::Relaxed));
 }
 
 #[tokio::test(start_paused = true)]
