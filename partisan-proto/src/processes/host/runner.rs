@@ -27,7 +27,7 @@ use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial, TracePar
 
 /// A run ends once it has offered this many copies to mailboxes.
 #[doc(hidden)]
-pub const MAX_RUN_COPIES: usize = 1_024;
+pub const MAX_RUN_COPIES: usize = 512;
 
 /// An actor, with its [`Output`] and the counter that numbers its calls and timers.
 ///
@@ -349,8 +349,8 @@ impl<A: Actor + ?Sized> Runner<A> {
 
     /// Lets an actor that [accepts batches](Actor::takes_runs) handle a *run* of consecutive inputs
     /// in one step. The run stops when the actor is full, or at its first effect, because an effect
-    /// may cancel a later input or terminate the actor. That of a forwarder also stops after about a
-    /// thousand copies.
+    /// may cancel a later input or terminate the actor. That of a forwarder also stops after a few
+    /// hundred copies.
     pub fn handle_run(&mut self, step: Step<'_>, mut next: impl FnMut() -> Option<Input>) {
         self.run(step, |actor, cx| {
             // The mark is the number of effects so far.

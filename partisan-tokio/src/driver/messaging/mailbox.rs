@@ -39,6 +39,9 @@ use crate::driver::messaging::mailboxes::{Arrived, Mailboxes};
 use crate::types::scheduling::{poll_pace, poll_unit};
 use crate::types::sync::Mutex;
 
+/// The capacity from which mailboxes grow by different amounts, once.
+const STAGGERED_CAPACITY: usize = 8;
+
 /// A message from a node of the cluster, possibly from this node itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
@@ -165,6 +168,8 @@ pub(crate) struct MailboxQueue {
 #[derive(Debug)]
 struct State {
     entries: VecDeque<Entry>,
+    /// Below [`STAGGERED_CAPACITY`], and different for processes that were spawned in a row.
+    stagger: u8,
     /// The additional publications in `entries`: a run of `n` is one entry, and adds `n - 1` here.
     in_runs: usize,
     /// Counts the entries, and the inputs that the receiver has skipped and still holds.
@@ -185,11 +190,22 @@ impl State {
     /// Adds an entry without counting it.
     #[inline]
     fn append(&mut self, entry: Entry) {
-        // `VecDeque` would allocate four entries, but most processes get one at a time.
-        if self.entries.capacity() == 0 {
-            self.entries.reserve_exact(1);
+        if self.entries.len() == self.entries.capacity() {
+            self.grow();
         }
         self.entries.push_back(entry);
+    }
+
+    #[cold]
+    fn grow(&mut self) {
+        match self.entries.capacity() {
+            // `VecDeque` would allocate four entries, but most processes get one at a time.
+            0 => self.entries.reserve_exact(1),
+            // The members of a group fill their mailboxes in step. If all doubled from the same size,
+            // one message would reallocate them all, and keep its forwarder's thread for long.
+            STAGGERED_CAPACITY => self.entries.reserve_exact(1 + usize::from(self.stagger)),
+            _ => self.entries.reserve(1),
+        }
     }
 
     /// Adds an entry with a payload of `bytes`, even if the mailbox is full.
@@ -238,6 +254,7 @@ impl MailboxQueue {
     ) -> Self {
         let state = Mutex::new(State {
             entries: VecDeque::new(),
+            stagger: owner.map_or(0, |owner| (owner.0 % STAGGERED_CAPACITY as u64) as u8),
             in_runs: 0,
             admission,
             receiver: None,
@@ -504,5 +521,30 @@ impl MailboxQueue {
 impl Drop for MailboxQueue {
     fn drop(&mut self) {
         self.state.lock().admission.close(&mut &*self.flow);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mailboxes_that_fill_in_step_grow_at_different_entries() {
+        let mailboxes = (0..STAGGERED_CAPACITY as u64)
+            .map(|serial| MailboxQueue::new(Some(Serial(serial)), (1, 1), Arc::default()));
+        let mut growths = Vec::new();
+        for mailbox in mailboxes {
+            for number in 0..1_000 {
+                let capacity = mailbox.state.lock().entries.capacity();
+                mailbox.push_signal(Signal::Timer { number, payload: Bytes::new() });
+                let grown = mailbox.state.lock().entries.capacity();
+                if grown > capacity && capacity > STAGGERED_CAPACITY {
+                    assert_eq!(grown, 2 * capacity);
+                    growths.push(number);
+                }
+            }
+        }
+        growths.sort_unstable();
+        assert!(growths.len() > 40 && growths.windows(2).all(|pair| pair[0] < pair[1]));
     }
 }

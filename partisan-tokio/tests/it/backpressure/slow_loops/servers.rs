@@ -285,5 +285,5 @@ async fn a_forwarder_yields_during_a_burst_to_many_members() {
         members[0].receive().await;
         batches.push(1 + std::iter::from_fn(|| members[0].try_receive()).count());
     }
-    assert!(batches.iter().all(|batch| *batch <= 130), "{batches:?}");
+    assert!(batches.iter().all(|batch| *batch <= 66), "{batches:?}");
 }
