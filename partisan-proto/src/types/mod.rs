@@ -12,6 +12,7 @@ pub(crate) mod limited;
 pub(crate) mod log;
 #[doc(hidden)]
 pub mod ordered;
+pub(crate) mod panics;
 #[doc(hidden)]
 pub mod planted;
 mod process;

@@ -52,7 +52,6 @@ mod dispatch;
 mod input;
 mod notice;
 mod output;
-mod panics;
 mod queue;
 mod report_limit;
 mod retries;
@@ -65,6 +64,7 @@ mod supervised;
 #[cfg(test)]
 mod tests;
 
+pub use crate::types::panics::{Catch, catch_as_failure, catch_panic, caught, panic_text};
 pub(crate) use deaths::{is_death_report, report_death};
 pub use directory::{Directory, NameRefused};
 pub use dispatch::{Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Scope};
@@ -73,7 +73,6 @@ pub(crate) use notice::Notice;
 pub use output::{
     CRASH_GRACE, Due, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, OUTPUT_MAX, OUTPUT_PAUSE, Output,
 };
-pub use panics::{Catch, catch_as_failure, catch_panic, caught, panic_text};
 pub use queue::Place;
 pub use report_limit::ReportLimit;
 pub use runner::{Intake, MAX_RUN_COPIES, Runner, Step};

@@ -10,7 +10,8 @@
 //!
 //! Each value must be a [`Field`], which payloads and borrowed strings are not. A
 //! [`NodeId`](super::NodeId) appears as the node's name. Values are evaluated only if the event is
-//! enabled, and cannot mutate anything, so a run is the same with any subscriber.
+//! enabled, and cannot mutate anything, so a run is the same with any subscriber. With the feature
+//! `std`, that holds even for one that panics.
 
 mod field;
 mod names;
@@ -39,11 +40,12 @@ pub(crate) fn is_enabled() -> bool {
     false
 }
 
-/// Keeps the code of an event out of the function that emits it.
+/// Keeps the code of an event out of the function that emits it. A subscriber that panics loses
+/// only the event, because a built-in server that it ended would leave its node half working.
 #[cold]
 #[inline(never)]
 pub(crate) fn out_of_line(emit: impl Fn()) {
-    emit();
+    super::panics::caught(emit);
 }
 
 macro_rules! event {

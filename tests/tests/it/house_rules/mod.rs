@@ -82,7 +82,7 @@ const ASYNC_SERVERS: &str = "partisan-proto/src/processes/behaviour/async_server
 /// The switch for injected bugs is a thread-local. It is behind a feature that only tests enable.
 const PLANTED_BUGS: &str = "partisan-proto/src/types/planted.rs";
 /// Catching panics needs `std`. Without that feature, this file catches none.
-const PANICS: &str = "partisan-proto/src/processes/host/panics.rs";
+const PANICS: &str = "partisan-proto/src/types/panics.rs";
 /// rustls has a `std::io` interface. This file is behind the feature `tls`.
 const TLS: &str = "partisan-proto/src/endpoint/tls.rs";
 

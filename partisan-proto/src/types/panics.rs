@@ -2,7 +2,7 @@
 
 use alloc::string::String;
 
-use crate::types::{ExitReason, Failure};
+use super::{ExitReason, Failure};
 
 /// Runs application code. Returns the text of its panic, if it panics and the driver catches
 /// panics.
