@@ -1,11 +1,13 @@
 //! Reports about processes for the operators: the reports of OTP's behaviours, as values.
 
+use alloc::format;
 use alloc::string::String;
 use core::fmt::{self, Write};
 
 use super::behaviour::Info;
 use super::behaviour::gen_event::HandlerId;
 use super::behaviour::supervisor::ChildError;
+use super::envelope;
 use crate::services::keyed::KeyedError;
 use crate::types::{Duration, ExitReason, ProcessId};
 
@@ -54,9 +56,10 @@ pub enum Report {
         /// Its state.
         state: String,
     },
-    /// A message or signal arrived that no code handles.
+    /// A message or signal arrived that no code handles. A node logs at most ten of these in ten
+    /// seconds.
     Unexpected {
-        /// The message or signal.
+        /// The signal, or the length and the sender of the message. It quotes no message.
         info: String,
     },
     /// A supervisor started a child (`progress`).
@@ -171,6 +174,16 @@ pub enum Report {
         /// How long the handler has run without a waiting caller.
         waited: Duration,
     },
+    /// A handler of a keyed server blocks its thread, and thereby all other calls to its key.
+    #[non_exhaustive]
+    KeyBlocksThread {
+        /// The kind of the server.
+        kind: String,
+        /// Its key.
+        key: String,
+        /// How long the handler has run without returning or awaiting.
+        blocked: Duration,
+    },
     /// This node has handed over a shard of keyed servers to another host.
     ShardMoved {
         /// The kind of the servers.
@@ -251,6 +264,15 @@ pub enum Report {
         /// Names the type of the call and, if it is self-describing, the field. It quotes no value.
         reason: String,
     },
+    /// A server's reply does not serialize, so its caller gets an error although the request has
+    /// run. A node logs at most ten of these in ten seconds.
+    #[non_exhaustive]
+    ReplyNotEncoded {
+        /// The type of the reply.
+        reply: &'static str,
+        /// Why it does not serialize. It quotes no value.
+        reason: String,
+    },
     /// A call from one keyed server to another has timed out, or was canceled after 100 ms or more.
     /// A node logs at most ten of these in ten seconds.
     NestedCallTimedOut {
@@ -279,7 +301,16 @@ pub enum Report {
 impl Report {
     /// Creates the report of an input that no code handles.
     pub(super) fn unexpected(info: &Info) -> Self {
-        Self::Unexpected { info: shown(info) }
+        // A payload may hold secrets, which the `Debug` of its type would hide.
+        let info = match info {
+            Info::Message { from, payload, .. } => {
+                let is_cast = envelope::as_cast(payload).is_some();
+                let what = if is_cast { "a cast of another type" } else { "a message" };
+                format!("{what} from {from}, of {} bytes", payload.len())
+            }
+            Info::Signal(_) => shown(info),
+        };
+        Self::Unexpected { info }
     }
 
     /// Returns how serious this is.
@@ -295,11 +326,13 @@ impl Report {
             | Self::DirectoryBehind { .. }
             | Self::PredecessorLingers { .. }
             | Self::IncompatibleCall { .. }
+            | Self::ReplyNotEncoded { .. }
             | Self::NestedCallTimedOut { .. }
             | Self::OutputLost { .. }
             | Self::OutputFailed { .. }
             | Self::InputsDropped { .. }
             | Self::KeyHangs { .. }
+            | Self::KeyBlocksThread { .. }
             | Self::KeysOverloaded { .. }
             | Self::KeysAtLimit { .. }
             | Self::KeysNeedLimit { .. }
@@ -319,6 +352,7 @@ impl Report {
             Self::HandlerCrashed { .. } => "handler_crashed",
             Self::Unexpected { .. } => "unexpected",
             Self::IncompatibleCall { .. } => "incompatible_call",
+            Self::ReplyNotEncoded { .. } => "reply_not_encoded",
             Self::NestedCallTimedOut { .. } => "nested_call_timed_out",
             Self::ChildStarted { .. } => "child_started",
             Self::ChildNotStarted { .. } => "child_not_started",
@@ -335,6 +369,7 @@ impl Report {
             Self::InputsDropped { .. } => "inputs_dropped",
             Self::KeyCrashed { .. } => "key_crashed",
             Self::KeyHangs { .. } => "key_hangs",
+            Self::KeyBlocksThread { .. } => "key_blocks_thread",
             Self::KeysKilled { .. } => "keys_killed",
             Self::KeysOverloaded { .. } => "keys_overloaded",
             Self::KeysAtLimit { .. } => "keys_at_limit",
@@ -362,6 +397,7 @@ impl Report {
             Self::HandlerCrashed { handler, .. } => Some(&handler.kind),
             Self::KeyCrashed { kind, .. }
             | Self::KeyHangs { kind, .. }
+            | Self::KeyBlocksThread { kind, .. }
             | Self::KeysKilled { kind, .. }
             | Self::KeysOverloaded { kind, .. }
             | Self::KeysAtLimit { kind, .. }
@@ -439,6 +475,11 @@ impl Report {
                 "a handler of {key:?} in `{kind}` has run for {waited:.1?} without a caller, and \
                  blocks its key; `KeyedOptions::hang_limit` ends such handlers"
             ),
+            Self::KeyBlocksThread { kind, key, blocked } => write!(
+                f,
+                "a handler of {key:?} in `{kind}` has blocked its thread and its key for \
+                 {blocked:.1?}; check for a deadlock, and move blocking work to `spawn_blocking`"
+            ),
             Self::KeysKilled { kind, servers } => write!(
                 f,
                 "{servers} servers of `{kind}` were killed before they had stopped, and may have lost \
@@ -492,17 +533,10 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let while_handling = |f: &mut fmt::Formatter<'_>, handling: &Option<String>| match handling
-        {
-            Some(handling) => write!(f, ", while it handled {handling}"),
-            None => Ok(()),
-        };
-
         match self {
             Self::Terminating { behaviour, reason, handling, state } => {
                 write!(f, "{behaviour} ended: {reason}")?;
-                while_handling(f, handling)?;
-                write!(f, "; its state was {state}")
+                fmt_circumstances(f, handling.as_deref(), state)
             }
             Self::HandlerCrashed { handler, reason, handling, state } => {
                 write!(f, "the event handler `{}`", handler.kind)?;
@@ -510,8 +544,7 @@ impl fmt::Display for Report {
                     write!(f, " `{instance}`")?;
                 }
                 write!(f, " was removed: {reason}")?;
-                while_handling(f, handling)?;
-                write!(f, "; its state was {state}")
+                fmt_circumstances(f, handling.as_deref(), state)
             }
 
             Self::OutputLimit { effects } => write!(
@@ -536,6 +569,9 @@ impl fmt::Display for Report {
                 f,
                 "`{server}` refused a call: {reason}; does the caller run another version?"
             ),
+            Self::ReplyNotEncoded { reply, reason } => {
+                write!(f, "a call has run, but its reply `{reply}` cannot be sent: {reason}")
+            }
             Self::NestedCallTimedOut { caller, callee } => write!(
                 f,
                 "a call from {caller:?} to {callee:?} timed out or was canceled; check for a cycle \
@@ -555,6 +591,7 @@ impl fmt::Display for Report {
 
             Self::KeyCrashed { .. }
             | Self::KeyHangs { .. }
+            | Self::KeyBlocksThread { .. }
             | Self::KeysKilled { .. }
             | Self::KeysOverloaded { .. }
             | Self::KeysAtLimit { .. }
@@ -565,6 +602,14 @@ impl fmt::Display for Report {
             | Self::ShardWaits { .. } => self.fmt_keyed(f),
         }
     }
+}
+
+/// Formats the end of a crash report.
+fn fmt_circumstances(f: &mut fmt::Formatter<'_>, input: Option<&str>, state: &str) -> fmt::Result {
+    if let Some(input) = input {
+        write!(f, ", while it handled {input}")?;
+    }
+    write!(f, "; its state was {state}")
 }
 
 fn fmt_directory_behind(f: &mut fmt::Formatter<'_>, node: &str, others: usize) -> fmt::Result {
@@ -611,7 +656,6 @@ impl Write for TruncatingWriter {
 mod tests {
     use super::*;
     use crate::types::{Incarnation, NodeId, Serial};
-    use alloc::format;
     use alloc::string::ToString;
     use alloc::vec::Vec;
 

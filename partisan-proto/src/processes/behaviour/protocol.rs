@@ -1,5 +1,6 @@
 //! The protocol of a server, and typed references to servers and callers.
 
+use alloc::string::ToString;
 use core::fmt;
 use core::hash::{Hash, Hasher};
 use core::marker::PhantomData;
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{SystemRequest, envelope};
+use super::{Report, SystemRequest, envelope};
 use crate::interface::{Lane, Server, Signal};
 use crate::processes::ActorContext;
 use crate::types::{
@@ -338,13 +339,11 @@ impl<R: Term> Caller<R> {
     }
 
     /// Replies to the call from any actor (`gen_server:reply/2`). If the reply does not serialize,
-    /// the caller gets [`Failure::NotUnderstood`].
+    /// the caller gets [`Failure::NotUnderstood`], and this node [reports](Report::ReplyNotEncoded)
+    /// the cause.
     pub fn reply(&self, cx: &mut ActorContext<'_>, reply: &R) {
         let reply = Self::write(reply).map_err(|error| {
-            cx.fail_handler(
-                "serialization",
-                &format_args!("the reply cannot be sent: {}", NotWritten(&error)),
-            );
+            report_unencoded_reply(cx, core::any::type_name::<R>(), &error);
             Failure::NotUnderstood
         });
         cx.reply(self.reply_to, reply);
@@ -357,6 +356,13 @@ impl<R: Term> Caller<R> {
     pub fn write(reply: &R) -> Result<Bytes, postcard::Error> {
         envelope::write(reply)
     }
+}
+
+#[cold]
+fn report_unencoded_reply(cx: &mut ActorContext<'_>, reply: &'static str, error: &postcard::Error) {
+    let reason = NotWritten(error).to_string();
+    cx.fail_handler("serialization", &format_args!("the reply cannot be sent: {reason}"));
+    cx.report(Report::ReplyNotEncoded { reply, reason });
 }
 
 // Written by hand, because derives would require the same traits of `P` and `R`.

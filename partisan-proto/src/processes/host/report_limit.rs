@@ -1,4 +1,4 @@
-//! Rate-limits the reports that any single call can trigger.
+//! Rate-limits the reports that any single call or message can trigger.
 
 use crate::processes::report::Report;
 use crate::types::{Duration, Instant};
@@ -14,6 +14,8 @@ const WINDOW: Duration = Duration::from_secs(10);
 pub struct ReportLimit {
     incompatible_calls: Window,
     nested_timeouts: Window,
+    unencoded_replies: Window,
+    unexpected_inputs: Window,
 }
 
 #[derive(Debug, Default)]
@@ -28,6 +30,8 @@ impl ReportLimit {
         let window = match report {
             Report::IncompatibleCall { .. } => &mut self.incompatible_calls,
             Report::NestedCallTimedOut { .. } => &mut self.nested_timeouts,
+            Report::ReplyNotEncoded { .. } => &mut self.unencoded_replies,
+            Report::Unexpected { .. } => &mut self.unexpected_inputs,
             _ => return true,
         };
         if now >= window.ends_at {
@@ -52,6 +56,7 @@ mod tests {
 
         assert_eq!(flood(Instant::ZERO, &incompatible), 10);
         assert_eq!(flood(Instant::ZERO, &nested), 10);
+        assert_eq!(flood(Instant::ZERO, &Report::Unexpected { info: "".into() }), 10);
         assert_eq!(flood(Instant::ZERO, &Report::OutputLost { effects: 1 }), 50);
         assert_eq!(flood(Instant::ZERO + WINDOW / 2, &incompatible), 0);
         assert_eq!(flood(Instant::ZERO + WINDOW, &incompatible), 10);

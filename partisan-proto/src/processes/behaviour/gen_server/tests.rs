@@ -636,7 +636,7 @@ fn an_unhandled_message_is_reported_and_ignored() {
 
     let reports = reports(&mut solo);
     assert!(
-        matches!(&reports[..], [Report::Unexpected { info }] if info.contains("hello")),
+        matches!(&reports[..], [Report::Unexpected { info }] if info.ends_with(", of 5 bytes")),
         "{reports:?}"
     );
     assert_eq!((reports[0].severity(), solo.ended()), (Severity::Warning, None));
