@@ -16,7 +16,7 @@ use alloc::sync::Arc;
 use core::task::Context;
 
 use self::pacing::Pacing;
-use super::activity::{Activity, Gate};
+use super::activity::{Activity, Gate, Progress};
 use super::admission::Ticket;
 use super::local::{ADMITTED, CHECK, RENEW, as_nested, is_check, nested_request};
 use super::messages::{STARTED, STOP, unserved};
@@ -214,7 +214,9 @@ impl KeyedProcess {
 
     /// Creates the application's behavior, and begins its initialization.
     fn create(&mut self, cx: &mut ActorContext<'_>) {
+        let step = self.activation.activity.begin_step(cx.now());
         let server = self.server.insert((self.kind.create)(self.activation.clone()));
+        drop(step);
         server.mark_refusals();
         server.pace();
 
@@ -337,7 +339,9 @@ impl KeyedProcess {
         let Some(server) = &mut self.server else { return };
         let mark = cx.mark();
         let now = cx.now();
+        let step = self.activation.activity.begin_step(now);
         run(&mut **server, cx);
+        drop(step);
 
         let (handler, held) = server.progress();
         // A timer that `terminate` sets must not cause a restart.
@@ -355,6 +359,9 @@ impl KeyedProcess {
         cx.skipped.drain(..).for_each(|request| self.work.close(request));
         let is_new_handler = handler != self.work.handler.map(|handler| handler.number);
         let begun = self.work.on_step(now, held, handler);
+        if begun.is_some() {
+            self.activity().advance(Progress::Begun);
+        }
         self.publish(now);
         self.track_handler(cx, ticket, is_new_handler, begun);
         if let Some(began) = stopwatch {
@@ -394,10 +401,13 @@ impl KeyedProcess {
         for (place, effect) in effects.iter_mut().enumerate() {
             self.nested_calls.on_effect(now, effect);
             match effect {
-                Effect::Act(ProcessAct::Reply { reply_to, .. }) => {
+                Effect::Act(ProcessAct::Reply { reply_to, result }) => {
                     self.activity().set_used(now);
                     if reply_to.caller() != self.shard {
                         self.work.close(*reply_to);
+                        if result.is_ok() {
+                            self.activity().advance(Progress::Handled);
+                        }
                         continue;
                     }
 

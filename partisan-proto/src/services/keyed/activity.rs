@@ -25,6 +25,8 @@ pub(super) struct Tenure {
     is_trusted: AtomicBool,
     /// The [`Offset`] of the clocks at that renewal.
     offset: AtomicWide,
+    /// How many servers are within a step. It saves the shard from searching idle ones.
+    steps: AtomicUsize,
 }
 
 /// State shared between a server and its shard. Times are milliseconds since the [`Tenure`] began.
@@ -46,6 +48,20 @@ pub(super) struct Activity {
     /// Zero until the server is asked to stop, and then its [`StopCause`] plus one.
     cause: AtomicU8,
     is_aborted: AtomicBool,
+    /// When the step in progress began. [`NO_TIME`] between steps, and once the step is reported.
+    step_began: AtomicUsize,
+    progress: AtomicU8,
+}
+
+/// Marks a server as being within a step until it is dropped, which a panic does too.
+pub(super) struct StepGuard<'a>(&'a Activity);
+
+/// How far a server has come with any of its requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Progress {
+    NoRequest,
+    Begun,
+    Handled,
 }
 
 /// Which requests a server begins. It refuses the others, and their callers locate the key again.
@@ -63,7 +79,8 @@ impl Tenure {
     pub(super) fn new(now: Instant) -> Self {
         let length = AtomicUsize::new(0);
         let offset = AtomicWide::zero();
-        Self { began: now, length, is_trusted: AtomicBool::new(false), offset }
+        let steps = AtomicUsize::new(0);
+        Self { began: now, length, is_trusted: AtomicBool::new(false), offset, steps }
     }
 
     /// Publishes a renewal of the lease: see [`Tenure::trust`] and [`Tenure::extend`].
@@ -110,6 +127,11 @@ impl Tenure {
         self.is_trusted.load(Acquire) && offset.is_near(Offset(self.offset.load(Acquire)))
     }
 
+    /// Whether any server is within a step.
+    pub(super) fn has_steps(&self) -> bool {
+        self.steps.load(Relaxed) > 0
+    }
+
     #[inline]
     fn millis(&self, time: Instant) -> usize {
         let millis = time.as_nanos().saturating_sub(self.began.as_nanos()) / 1_000_000;
@@ -139,6 +161,8 @@ impl Activity {
             gate: AtomicU8::new(Gate::Open as u8),
             cause: AtomicU8::new(0),
             is_aborted: AtomicBool::new(false),
+            step_began: AtomicUsize::new(NO_TIME),
+            progress: AtomicU8::new(Progress::NoRequest as u8),
         }
     }
 
@@ -284,6 +308,48 @@ impl Activity {
     pub(super) fn abort(&self) {
         self.set_gate(Gate::Final);
         self.is_aborted.store(true, Release);
+    }
+
+    /// Records that the application's code begins to run on the server's thread.
+    #[inline]
+    pub(super) fn begin_step(&self, now: Instant) -> StepGuard<'_> {
+        self.step_began.store(self.tenure.millis(now), Relaxed);
+        self.tenure.steps.fetch_add(1, Relaxed);
+        StepGuard(self)
+    }
+
+    /// Returns when the step in progress began, unless it has been reported.
+    pub(super) fn step_began(&self) -> Option<Instant> {
+        self.tenure.time(&self.step_began)
+    }
+
+    /// Marks the step that began at this time as reported. Returns `false` if it has just ended.
+    pub(super) fn claim_step(&self, began: Instant) -> bool {
+        let began = self.tenure.millis(began);
+        let claim = |current| (current == began).then_some(NO_TIME);
+        self.step_began.fetch_update(Relaxed, Relaxed, claim).is_ok()
+    }
+
+    /// The shard reads this only after the server's exit, whose signal orders the two.
+    pub(super) fn progress(&self) -> Progress {
+        [Progress::NoRequest, Progress::Begun, Progress::Handled]
+            [usize::from(self.progress.load(Relaxed))]
+    }
+
+    /// Raises the progress. Only the server calls this.
+    #[inline]
+    pub(super) fn advance(&self, progress: Progress) {
+        if self.progress.load(Relaxed) < progress as u8 {
+            self.progress.store(progress as u8, Relaxed);
+        }
+    }
+}
+
+impl Drop for StepGuard<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.0.step_began.store(NO_TIME, Relaxed);
+        self.0.tenure.steps.fetch_sub(1, Relaxed);
     }
 }
 

@@ -49,7 +49,8 @@ pub enum KeyedError {
          nodes the same `LeaseOptions`"
     )]
     OtherOptions(NodeId),
-    /// The server ended during its start, for this reason.
+    /// The server ended during its start, for this reason. Or the call timed out while the servers of
+    /// its key kept crashing before their first request.
     #[error("the server failed to start: {0}")]
     Start(ExitReason),
     /// The request cannot be serialized, is too long or lacks its channel, or the calling node stopped before it

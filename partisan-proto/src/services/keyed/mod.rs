@@ -182,6 +182,7 @@
 //! | `shard_moved` | info | The node has handed a shard over to another host. |
 //! | `shard_waits` | warning | A shard gets no votes or no fencing token. It is not logged in a kind's first 20 s. |
 //! | `key_hangs` | warning | A handler has run for 5 s without a caller. |
+//! | `key_blocks_thread` | warning | A handler has blocked its thread for 5 s. Its shard notices that within half a lease, if the runtime has another thread. |
 //! | `keys_at_limit` | warning | A kind sheds load at its stated limit. |
 //! | `keys_overloaded` | warning | An automatic limit sheds load. |
 //! | `keys_need_limit` | warning | Calls to a kind without a stated limit keep timing out in its handlers or starts. |
@@ -273,9 +274,10 @@ pub const MAX_WAITING_BYTES: usize = 16 << 20;
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default of [`KeyedOptions::grace`].
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(3);
-/// After a start that failed, the callers of the key get the same error for this long.
+/// After a start that failed, the callers of the key get the same error for this long. If the servers
+/// of a key keep crashing before their first request, the next start waits for this long.
 pub const START_PAUSE: Duration = Duration::from_secs(1);
-/// A handler that has run for this long without a waiting caller is reported.
+/// A handler that has run for this long without a waiting caller, or has blocked its thread, is reported.
 const HANG_WARNING: Duration = Duration::from_secs(5);
 
 /// The number of a shard.

@@ -35,13 +35,14 @@ use crate::processes::overview::CallStats;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::sync::Mutex;
 use crate::types::{
-    CallError, CommandError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo, write_whole,
+    CallError, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, ReplyTo,
+    write_whole,
 };
 
 /// The bounds of the exponential backoff between retries.
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
-/// The delay before an always-on key is located again, which restarts its server.
+/// The delay before an always-on key, or one in a crash loop, is located again to restart its server.
 const RESTART_DELAY: Duration = Duration::from_millis(100);
 /// The maximum number of attempts to restart a key, [`START_PAUSE`] apart.
 const MAX_RESTART_TRIES: u32 = 10;
@@ -90,6 +91,8 @@ struct Entry {
     tries: u32,
     /// Whether the call is [nested](super::local).
     is_nested: bool,
+    /// Why the servers of the key keep crashing, if their shard has said so.
+    crash: Option<Box<ExitReason>>,
 }
 
 /// An application's call, kept until it is answered so that it can be sent again.
@@ -225,7 +228,8 @@ impl Requests {
                     is_counted,
                     _permit,
                 };
-                self.add(cx.now(), Entry { key, call: Some(call), tries: 0, is_nested });
+                let entry = Entry { key, call: Some(call), tries: 0, is_nested, crash: None };
+                self.add(cx.now(), entry);
                 self.sweep_later(cx);
             }
         }
@@ -233,7 +237,7 @@ impl Requests {
 
     /// Keeps the server of a key running from now on.
     pub(super) fn keep(&mut self, now: Instant, key: String) {
-        self.add(now, Entry { key, call: None, tries: 0, is_nested: false });
+        self.add(now, Entry { key, call: None, tries: 0, is_nested: false, crash: None });
     }
 
     /// Starts the server of a key whose last server has ended.
@@ -557,12 +561,22 @@ impl Requests {
             match &found {
                 _ if self.restarts.contains(&id) => self.on_restarted(cx.now(), id, found.is_ok()),
                 Ok(server) => self.send(cx, peers, id, *server),
+                Err(KeyedError::Failed(Failure::Exited(reason))) => {
+                    self.on_crash_loop(cx.now(), id, reason);
+                }
                 Err(_) if self.entries.get(&id).is_some_and(|entry| entry.call.is_none()) => {
                     self.agenda.add(cx.now() + RESTART_DELAY, Task::Dispatch(id));
                 }
                 Err(error) => self.finish(cx, id, Err(error.clone())),
             }
         }
+    }
+
+    /// Lets an entry wait while the shard delays the next start of its server.
+    fn on_crash_loop(&mut self, now: Instant, id: u64, reason: &ExitReason) {
+        let Some(entry) = self.entries.get_mut(&id) else { return };
+        entry.crash = Some(Box::new(reason.clone()));
+        self.agenda.add(now + RESTART_DELAY, Task::Dispatch(id));
     }
 
     /// Completes a restart, or schedules another attempt, up to [`MAX_RESTART_TRIES`].
@@ -663,11 +677,16 @@ impl Requests {
 
     /// Fails a call that timed out before it was forwarded, with the reason why it had to wait.
     fn expire(&mut self, cx: &mut ActorContext<'_>, id: u64) {
-        let Some(Entry { key, .. }) = self.entries.get(&id) else { return };
+        let Some(Entry { key, crash, .. }) = self.entries.get(&id) else { return };
         let route = self.routes.get(&shard_of(key));
-        let error = route.and_then(|route| route.cause_of_wait(cx.now(), key));
+        let error = match (route.and_then(|route| route.cause_of_wait(cx.now(), key)), crash) {
+            (None | Some(KeyedError::Starting), Some(reason)) => {
+                KeyedError::Start((**reason).clone())
+            }
+            (cause, _) => cause.unwrap_or(KeyedError::NotRunning),
+        };
         self.stop_waiting(id);
-        self.finish(cx, id, Err(error.unwrap_or(KeyedError::NotRunning)));
+        self.finish(cx, id, Err(error));
     }
 
     /// Schedules one [`Task::Sweep`] if calls are pending, and either capacity is scarce or the driver
@@ -807,10 +826,15 @@ const fn is_unanswered(error: &CallError) -> bool {
     matches!(error, CallError::NotSent(_) | CallError::NoConnection | CallError::Timeout)
 }
 
-/// Whether a question that has failed in this way is worth asking again.
+/// Whether a question that has failed in this way is worth asking again at once.
 const fn is_transient(error: &KeyedError) -> bool {
     use KeyedError::{Failed, NotRunning, Starting, Stopping, TooManyWaiting, Unreachable};
-    matches!(error, NotRunning | Starting | Stopping | Unreachable(_) | TooManyWaiting | Failed(_))
+    match error {
+        // The shard delays the start of a key whose servers keep crashing.
+        Failed(Failure::Exited(_)) => false,
+        NotRunning | Starting | Stopping | Unreachable(_) | TooManyWaiting | Failed(_) => true,
+        _ => false,
+    }
 }
 
 /// Counts a try, and returns the backoff before the next. The first retry is immediate.

@@ -10,6 +10,7 @@
 //! Routers ask the shard to locate a key, and then call its server directly. Starts and stops usually hit the
 //! application's database, so each first needs a [`Ticket`] from [admission control](super::admission).
 
+mod crash_loops;
 mod hand_over;
 mod starts;
 mod stops;
@@ -20,6 +21,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::mem;
 
+use self::crash_loops::CrashLoops;
 use self::starts::PendingStart;
 use self::stops::Purpose;
 use super::activity::{Gate, Tenure};
@@ -30,9 +32,9 @@ use super::messages::{Found, Question, Request, STARTED, answer, unserved};
 use super::moving::Move;
 use super::shared::{Kind, Permit};
 use super::slot::{Slot, Waiters};
-use super::{KEYED_PREFIX, KeyedError, ShardId};
+use super::{HANG_WARNING, KEYED_PREFIX, KeyedError, ShardId};
 use crate::interface::Signal;
-use crate::processes::behaviour::Pending;
+use crate::processes::behaviour::{Pending, Report};
 use crate::processes::description::Description;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::services::leases::{Clocks, FenceRequest, LeaseCall, LeaseReply, LeaseServer, Offset};
@@ -48,7 +50,7 @@ use crate::types::{
 pub(super) const ACTIVATION_BITS: u32 = 20;
 /// After this many activations, a shard asks for its next token, so that it has one long before it runs out.
 const NEXT_FENCE_AFTER: u64 = 1 << (ACTIVATION_BITS - 1);
-/// The maximum number of failed starts that a shard remembers.
+/// The maximum number of failed starts that a shard remembers, and of keys whose servers have crashed.
 pub(super) const MAX_FAILURES: usize = 1_024;
 /// How long an aborted server has to exit before it is killed. A kill is worse, because the callers of its
 /// queued requests never learn that those did not run.
@@ -96,6 +98,7 @@ pub(super) struct Shard {
     idle_checks: OrderedMap<u64, Serial>,
     /// Recent start failures by key. Callers get the cached error until the backoff ends.
     failures: OrderedMap<String, KeyedError>,
+    crash_loops: CrashLoops,
     /// Whether a router has sent a request since the last check of the lease.
     was_asked: bool,
     /// When a router last sent a request.
@@ -133,6 +136,8 @@ enum Phase {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     CheckLease,
+    /// Reports this server if the step that began at this time is still in progress.
+    CheckStep(Serial, Instant),
     BeginMove,
     CheckMove,
     /// Stops a server that is idle, or kills one that takes too long to start or to stop.
@@ -192,6 +197,7 @@ impl Shard {
             queued: QueuedTickets::default(),
             idle_checks: OrderedMap::new(),
             failures: OrderedMap::new(),
+            crash_loops: CrashLoops::default(),
             was_asked: true,
             asked_at: now,
             should_move: false,
@@ -431,10 +437,12 @@ impl Shard {
     fn perform(&mut self, cx: &mut ActorContext<'_>, task: Task) {
         match task {
             Task::CheckLease => {
+                self.watch_steps();
                 // An unused shard releases its lease, which saves the renewals.
                 let is_used = mem::take(&mut self.was_asked) || !self.servers.is_empty();
                 if is_used { self.ask_for_lease(cx) } else { self.drain(cx) }
             }
+            Task::CheckStep(serial, began) => self.on_step_timer(cx, serial, began),
             Task::BeginMove => self.set_moving(cx, self.should_move),
             Task::CheckMove => self.continue_hand_over(cx),
             Task::CheckServer(serial) => self.on_server_timer(cx, serial),
@@ -447,6 +455,29 @@ impl Shard {
             Task::ForgetFailure(key) => _ = self.failures.remove(&key),
             Task::Drain if self.phase == Phase::Serving => self.drain(cx),
             Task::Drain => {}
+        }
+    }
+
+    /// Schedules a check of each step that is in progress, because a server that blocks its thread
+    /// cannot report itself. This shares the lease's timer, so an idle shard wakes no more often.
+    fn watch_steps(&mut self) {
+        if !self.tenure.has_steps() {
+            return;
+        }
+        for (serial, slot) in self.servers.iter() {
+            if let Some(began) = slot.activity.step_began() {
+                self.agenda.add(began + HANG_WARNING, Task::CheckStep(*serial, began));
+            }
+        }
+    }
+
+    fn on_step_timer(&self, cx: &mut ActorContext<'_>, serial: Serial, began: Instant) {
+        if let Some(slot) = self.servers.get(&serial)
+            && slot.activity.claim_step(began)
+        {
+            let kind = self.kind.options.kind().into();
+            let blocked = cx.now().since(began);
+            cx.report(Report::KeyBlocksThread { kind, key: slot.key.clone(), blocked });
         }
     }
 

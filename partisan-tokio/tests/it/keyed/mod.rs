@@ -1,6 +1,7 @@
 //! Keyed servers and fencing tokens.
 
 mod channels;
+mod crash_loops;
 mod draining;
 mod limits;
 

@@ -14,7 +14,7 @@ use crate::services::keyed::messages::Found;
 use crate::services::keyed::shared::Kind;
 use crate::services::keyed::slot::{MAX_WAITERS, Slot, State, Waiters};
 use crate::services::keyed::{Activation, KeyedError, START_TIMEOUT, check_key};
-use crate::types::{Instant, ProcessId, ReplyTo, Serial, TraceParent};
+use crate::types::{Failure, Instant, ProcessId, ReplyTo, Serial, TraceParent};
 
 /// A key whose server waits for admission.
 ///
@@ -79,8 +79,12 @@ impl Shard {
         if let Some(error) = self.failures.get(&key) {
             return Err(error.clone());
         }
-
         let now = cx.now();
+        if let Some(reason) = self.crash_loops.cause_of_delay(now, &key) {
+            // Routers of every release keep their requests after this error, and ask again.
+            return Err(KeyedError::Failed(Failure::Exited(reason.clone())));
+        }
+
         let fresh =
             PendingStart { since: now, ticket: None, waiters: Waiters::default(), due: now };
         let pending = self.pending.entry(key.clone()).or_insert(fresh);

@@ -236,7 +236,13 @@ impl Shard {
             slot.finish_job(cx);
         }
 
-        if let Some(reason) = slot.crash_reason(&error) {
+        let crash = slot.crash_reason(&error);
+        if slot.state != State::Starting {
+            // A server that was asked to stop has not ended by itself.
+            let crash = crash.as_ref().filter(|_| slot.state == State::Running);
+            self.crash_loops.on_ended(cx.now(), &slot.key, slot.activity.progress(), crash);
+        }
+        if let Some(reason) = crash {
             self.kind.counts.note_crash(slot.state == State::Aborted);
             let kind = self.kind.options.kind().into();
             cx.report(Report::KeyCrashed { kind, key: slot.key.clone(), reason });

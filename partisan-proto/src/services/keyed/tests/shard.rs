@@ -223,6 +223,61 @@ fn a_start_that_fails_is_not_tried_again_at_once() {
 }
 
 #[test]
+fn the_second_crash_before_any_request_delays_the_next_start() {
+    let mut solo = serving(options());
+    for serial in [2, 3] {
+        locate(&mut solo, "a");
+        assert_eq!(spawned(&mut solo).len(), 1);
+        on_started(&mut solo, serial);
+        down(&mut solo, 0, process(1, serial), ExitReason::panicked("oh"));
+    }
+
+    let early = locate(&mut solo, "a");
+    let delayed = KeyedError::Failed(Failure::Exited(ExitReason::panicked("oh")));
+    assert_eq!(reply(&mut solo, early), Some(Found::Err(delayed)));
+    solo.advance(START_PAUSE);
+    locate(&mut solo, "a");
+    assert_eq!(spawned(&mut solo).len(), 1);
+}
+
+#[test]
+fn a_step_that_blocks_its_thread_is_reported_once_and_not_killed() {
+    let activation = Arc::new(std::sync::OnceLock::new());
+    let created = Arc::clone(&activation);
+    let create = Box::new(move |it: Activation| {
+        created.set(it.clone()).unwrap();
+        Box::new(ServerProcess::new(Echo(it))) as _
+    });
+    let kind = Kind { create, ..Arc::into_inner(kind(options().idle(1_000 * SECOND))).unwrap() };
+    let lease = options().lease_name(0).unwrap();
+    let mut solo = Solo::start(Shard::new(Instant::ZERO, kind.into(), lease, router()));
+    give_lease(&mut solo, Some(3));
+    locate(&mut solo, "a");
+    start(&mut *spawned(&mut solo).remove(0), solo.now());
+    on_started(&mut solo, 2);
+    let activity = &activation.get().unwrap().activity;
+
+    // The shard checks its lease at the seconds 100, 200 and 300. The first step ends in time.
+    let blocked = 5 * SECOND;
+    let report = Report::KeyBlocksThread { kind: "echo".into(), key: "a".into(), blocked };
+    solo.advance(99 * SECOND);
+    let short = activity.begin_step(solo.now());
+    solo.advance(SECOND);
+    answer_call(&mut solo, Ok(LeaseReply::Held(Instant::from_secs(300))));
+    drop(short);
+    solo.advance(99 * SECOND);
+    assert_eq!(reports(&mut solo), []);
+
+    let _endless = activity.begin_step(solo.now());
+    solo.advance(SECOND);
+    answer_call(&mut solo, Ok(LeaseReply::Held(Instant::from_secs(400))));
+    solo.advance(4 * SECOND);
+    assert_eq!(reports(&mut solo), [report]);
+    solo.advance(150 * SECOND);
+    assert!(reports(&mut solo).is_empty() && !activity.is_aborted());
+}
+
+#[test]
 fn a_node_runs_at_most_max_servers() {
     let mut solo = serving(options().max_servers(1));
     locate(&mut solo, "a");
