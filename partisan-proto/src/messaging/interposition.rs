@@ -226,18 +226,33 @@ impl Interposers {
     /// Adds an interposer at the end. If the name exists, the new one takes the place of the old
     /// one.
     pub fn add(&mut self, name: &str, interposer: impl Interposer + 'static) {
+        self.replace(name, interposer);
+    }
+
+    /// Like [`Interposers::add`], but returns the old interposer instead of dropping it.
+    pub fn replace(
+        &mut self,
+        name: &str,
+        interposer: impl Interposer + 'static,
+    ) -> Option<Box<dyn Interposer>> {
         let interposer = Box::new(interposer);
-        match self.0.iter_mut().find(|(known, _)| known == name) {
-            Some((_, place)) => *place = interposer,
-            None => self.0.push((name.to_string(), interposer)),
+        if let Some((_, place)) = self.0.iter_mut().find(|(known, _)| known == name) {
+            return Some(core::mem::replace(place, interposer));
         }
+        self.0.push((name.to_string(), interposer));
+        None
     }
 
     /// Removes an interposer. Returns whether there was one with this name.
     pub fn remove(&mut self, name: &str) -> bool {
-        let before = self.0.len();
-        self.0.retain(|(known, _)| known != name);
-        self.0.len() < before
+        self.take(name).is_some()
+    }
+
+    /// Like [`Interposers::remove`], but returns the interposer instead of dropping it.
+    pub fn take(&mut self, name: &str) -> Option<Box<dyn Interposer>> {
+        let index = self.0.iter().position(|(known, _)| known == name)?;
+        let (_, interposer) = self.0.remove(index);
+        Some(interposer)
     }
 
     /// The names, in the order in which the interposers run.

@@ -8,6 +8,7 @@ use partisan_proto::{ChannelId, NodeId, Notification};
 use crate::driver::Driver;
 pub use crate::driver::events::{EventStream, NodeEvent};
 use crate::io::CallbackTask;
+use crate::types::panics::caught;
 
 /// Keeps a callback registered until it is dropped.
 #[derive(Debug)]
@@ -66,13 +67,13 @@ pub(crate) fn watch(
     let task = Box::pin(async move {
         while let Some(event) = events.next().await {
             if let NodeEvent::Missed(count) = event {
-                tracing::warn!(count, "a callback was too slow and missed events");
+                caught(|| tracing::warn!(count, "a callback was too slow and missed events"));
             }
             let Some(node) = watched.matches(&event) else {
                 continue;
             };
             if catch_unwind(AssertUnwindSafe(|| callback(node))).is_err() {
-                tracing::error!(%node, "a callback panicked; it stays registered");
+                caught(|| tracing::error!(%node, "a callback panicked; it stays registered"));
             }
         }
     });

@@ -21,7 +21,8 @@ impl Node {
     /// unchanged and is counted ([`NodeCounters::uninterposed`](crate::NodeCounters)).
     ///
     /// The interposer is dropped when the node stops. If it holds a [`Node`], it keeps that node
-    /// running until then. After the node has stopped, this method does nothing.
+    /// running until then. After the node has stopped, this method does nothing. Its `Drop`
+    /// may send messages, and a panic there is only logged.
     ///
     /// ```
     /// # fn doc(node: &partisan_tokio::Node) {

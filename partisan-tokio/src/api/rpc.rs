@@ -30,6 +30,7 @@ use crate::driver::processes::operations::LoopPermit;
 use crate::driver::rpc::functions::{Factory, typed};
 use crate::driver::rpc::runners::REQUEST;
 use crate::types::error::NodeError;
+use crate::types::panics::Contained;
 
 /// Places a supervised child on another node, which must have registered the child's code with
 /// [`Node::register_spawnable`]: see
@@ -132,6 +133,7 @@ impl Node {
         F: Fn(Bytes) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<Bytes, Failure>> + Send + 'static,
     {
+        let run = Contained::new("a function", run);
         self.driver.add_function(name, Arc::new(move |payload| Box::pin(run(payload))))
     }
 
@@ -191,7 +193,9 @@ impl Node {
     /// request waits for its lane to open or to have capacity. This method does not wait for that.
     ///
     /// `Ok` does not mean that the request was sent. One that cannot be sent, for example because
-    /// its node is down, is logged and counted in `casts_lost`, like a server's cast.
+    /// its node is down, is logged and counted in `casts_lost`, like a server's cast. This node
+    /// also logs a warning if the function does not exist, cannot decode the argument or returns an
+    /// error, provided that it learns of that within the timeout.
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
@@ -432,9 +436,10 @@ where
     F: Fn(Process, T) -> Fut + Clone + Send + Sync + 'static,
     Fut: Future<Output: IntoExitReason> + Send + 'static,
 {
+    let run = Contained::new("a spawnable", run);
     Arc::new(move |argument| {
         let argument: T = partisan_proto::types::read_whole(argument)?;
-        let run = run.clone();
+        let run = F::clone(&run);
         Ok(Box::new(move |driver, requests, state| {
             let process = Process::new(Node::new(driver, requests), state);
             process.state().mailbox.set_label(|| std::any::type_name::<F>().into());

@@ -10,6 +10,7 @@ use tracing::{Instrument, Span};
 
 use super::Driver;
 use super::processes::spawn::Task;
+use crate::types::panics::caught;
 
 /// A smaller delay is the ordinary jitter of timers.
 const MIN_LAG: Duration = Duration::from_millis(20);
@@ -70,11 +71,12 @@ impl Driver {
         let mut monitor = LagMonitor::default();
         let started = self.services.priority.start_thread(move |lag| {
             if let Some(driver) = driver.upgrade() {
-                span.in_scope(|| monitor.warn_if_dangerous(driver.clock(), lag));
+                caught(|| span.in_scope(|| monitor.warn_if_dangerous(driver.clock(), lag)));
             }
         });
         if let Err(error) = started {
-            tracing::warn!(%error, "no helper thread, so an overloaded runtime may lose leases");
+            let text = "no helper thread, so an overloaded runtime may lose leases";
+            caught(|| tracing::warn!(%error, "{text}"));
         }
     }
 }

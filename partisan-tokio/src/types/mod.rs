@@ -6,6 +6,8 @@ pub(crate) mod error;
 pub(crate) mod excerpt;
 pub(crate) mod id_hasher;
 pub(crate) mod local_address;
+pub(crate) mod log_limit;
+pub(crate) mod panics;
 pub(crate) mod payloads;
 pub(crate) mod scheduling;
 pub(crate) mod send_gate;

@@ -562,7 +562,7 @@ fn with_step(
 ) {
     let catch = &|code: &mut dyn FnMut()| {
         catch_panic(code).inspect_err(|text| {
-            tracing::error!(%process, panic = text, "an actor panicked");
+            caught(|| tracing::error!(%process, panic = text, "an actor panicked"));
         })
     };
     let now = driver.clock();

@@ -5,10 +5,7 @@
 
 use std::fmt;
 use std::future::Future;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +23,7 @@ use tokio::time::Instant;
 
 use crate::driver::event_loop::LoopEvent;
 use crate::io::{CallbackTask, NodeRuntime, unless_moved};
+use crate::types::panics::{catch, caught};
 use crate::types::sync::Mutex;
 
 /// Queue capacity of a store or oracle for exchanges, cost queries and queries that have timed out.
@@ -295,29 +293,17 @@ impl Responder {
 
     /// Runs a call with a timeout, and catches its panic. Logs a failure and returns `None`.
     async fn run_guarded<T>(&self, what: &'static str, ask: impl Future<Output = T>) -> Option<T> {
-        let call = tokio::time::timeout(self.deadline, catch_panic(ask));
+        // The block drops a call that has timed out, so a panic of that drop is caught too.
+        let call = catch(async { tokio::time::timeout(self.deadline, ask).await });
         let outcome = match unless_moved(call).await {
-            Some(Ok(Some(value))) => return Some(value),
-            Some(Ok(None)) => CallFailure::Panicked,
-            Some(Err(_)) => CallFailure::TimedOut,
+            Some(Ok(Ok(value))) => return Some(value),
+            Some(Ok(Err(_))) => CallFailure::TimedOut,
+            Some(Err(_)) => CallFailure::Panicked,
             None => CallFailure::RuntimeEnded,
         };
-        tracing::error!(handler = %self.name, what, "no answer: {outcome}");
+        caught(|| tracing::error!(handler = %self.name, what, "no answer: {outcome}"));
         None
     }
-}
-
-/// Runs a future. `None` when it panics.
-async fn catch_panic<T>(future: impl Future<Output = T>) -> Option<T> {
-    let mut future = pin!(future);
-    std::future::poll_fn(move |cx| {
-        match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
-            Ok(Poll::Ready(value)) => Poll::Ready(Some(value)),
-            Ok(Poll::Pending) => Poll::Pending,
-            Err(_) => Poll::Ready(None),
-        }
-    })
-    .await
 }
 
 async fn serve_oracle(
@@ -363,8 +349,8 @@ async fn serve_store(
             Some(Job::Ask(id, Question::Exchange { exchange, peer, .. })) => {
                 let request = Exchange { id: exchange, peer };
                 #[expect(clippy::async_yields_async, reason = "another task awaits the future")]
-                let started = catch_panic(async { store.exchange(request) }).await;
-                let Some(work) = started else {
+                let started = catch(async { store.exchange(request) }).await;
+                let Ok(work) = started else {
                     let failed = Response::ExchangeEnded(ExchangeResult::Failed);
                     responder.respond(id, failed).await;
                     continue;
@@ -373,7 +359,7 @@ async fn serve_store(
                 // An exchange runs in its own task, so that the store still answers queries.
                 let responder = responder.clone();
                 let task = exchanges.spawn(async move {
-                    let result = catch_panic(work).await.unwrap_or(ExchangeResult::Failed);
+                    let result = catch(work).await.unwrap_or(ExchangeResult::Failed);
                     responder.respond(id, Response::ExchangeEnded(result)).await;
                     exchange
                 });
@@ -404,9 +390,12 @@ async fn query_store(
                 Some(Some(Ok(true))) => Merged::New,
                 Some(Some(Ok(false))) => Merged::Stale,
                 Some(Some(Err(error))) => {
-                    if responder.take_log_turn() {
-                        tracing::error!(handler = %responder.name, %error, "merge failed");
-                    }
+                    // The error is the application's, and so are its `Display` and its `Drop`.
+                    caught(move || {
+                        if responder.take_log_turn() {
+                            tracing::error!(handler = %responder.name, %error, "merge failed");
+                        }
+                    });
                     Merged::Failed
                 }
                 Some(None) => Merged::Invalid,

@@ -18,6 +18,7 @@ use super::{Connection, Driver, Phase, certified};
 use crate::driver::event_loop::LoopEvent;
 use crate::io::network::stream::Stream;
 use crate::io::tls::{Encrypted, close_reason};
+use crate::types::panics::{catch, log_panic};
 
 /// Why a connection stopped running.
 enum StopCause {
@@ -35,7 +36,12 @@ pub(crate) async fn serve(connection: Arc<Connection>, stream: Stream, driver: A
     let guard = FinishOnDrop(connection);
     let connection = &guard.0;
     let _counted = driver.traffic.count(connection);
-    if let Outcome::Closed(reason) = run_plain_then_encrypted(connection, stream, &driver).await {
+    let outcome = catch(run_plain_then_encrypted(connection, stream, &driver)).await;
+    let outcome = outcome.unwrap_or_else(|panic| {
+        log_panic("the task of a connection", &panic);
+        Outcome::Closed(CloseReason::Broken)
+    });
+    if let Outcome::Closed(reason) = outcome {
         fail(connection, reason, &driver).await;
     }
 }

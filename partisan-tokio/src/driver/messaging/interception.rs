@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::driver::connections::{Admit, Connection, EnqueueError, Outgoing, Payload};
+use crate::types::panics::{Contained, caught};
 use crate::types::sync::Mutex;
 
 /// The interposers of a node, and the messages that they delay.
@@ -55,20 +56,26 @@ impl Interception {
     }
 
     pub(crate) fn add(&self, name: &str, interposer: impl Interposer + 'static) {
+        let mut interposer = Contained::new("an interposer", interposer);
         let mut interposers = self.interposers.lock();
         if self.closed.load(Ordering::Acquire) {
             drop(interposers);
             return;
         }
-        interposers.add(name, interposer);
+        let replaced = interposers.replace(name, move |it: &Passing<'_>| interposer.judge(it));
         self.active.store(true, Ordering::Release);
+        // Released first, because the `Drop` of an interposer may send.
+        drop(interposers);
+        drop(replaced);
     }
 
     pub(crate) fn remove(&self, name: &str) -> bool {
         let mut interposers = self.interposers.lock();
-        let removed = interposers.remove(name);
+        let removed = interposers.take(name);
         self.active.store(!interposers.is_empty(), Ordering::Release);
-        removed
+        // Released first, because the `Drop` of an interposer may send.
+        drop(interposers);
+        removed.is_some()
     }
 
     pub(crate) fn names(&self) -> Vec<String> {
@@ -186,7 +193,8 @@ impl Interception {
         let mut interposers = self.interposers.lock();
         // Interposers are application code, so their panics must not crash the node.
         catch_unwind(AssertUnwindSafe(|| interposers.judge(&passing))).unwrap_or_else(|_| {
-            tracing::error!(?side, ?kind, "an interposer panicked; the message passes as it is");
+            let text = "an interposer panicked; the message passes as it is";
+            caught(|| tracing::error!(?side, ?kind, "{text}"));
             self.refused.fetch_add(1, Ordering::Relaxed);
             Fate::UNTOUCHED
         })

@@ -26,6 +26,7 @@ use crate::driver::messaging::mailboxes::name_error;
 use crate::io::{NodeActivity, TaskKind};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
+use crate::types::panics::drop_contained;
 
 /// A live process.
 pub(crate) struct ProcessEntry {
@@ -113,8 +114,9 @@ impl Processes {
 
     /// Fails all waits for signals, because the node has stopped.
     pub(crate) fn close(&mut self) {
-        for entry in self.entries.values() {
+        for entry in self.entries.values_mut() {
             entry.state.stop();
+            drop_contained("a process", entry.held.take());
         }
     }
 }
@@ -124,7 +126,7 @@ pub(crate) async fn end_tasks(mut tasks: JoinSet<()>, grace: Duration) {
     tasks.abort_all();
     let all = async { while tasks.join_next().await.is_some() {} };
     if tokio::time::timeout(grace, all).await.is_err() {
-        tracing::warn!("a process or function blocks its thread and was left behind");
+        caught(|| tracing::warn!("a process or function blocks its thread and was left behind"));
     }
 }
 

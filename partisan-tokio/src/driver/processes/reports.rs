@@ -7,13 +7,18 @@ use partisan_proto::processes::behaviour::{Report, Severity};
 
 use crate::driver::Driver;
 use crate::types::excerpt::one_line;
+use crate::types::panics::caught;
 
 /// The `tracing` target for behavior reports.
 const REPORTS: &str = "partisan::reports";
 
 impl Driver {
-    /// Logs a report and counts errors and warnings.
+    /// Logs a report and counts errors and warnings. A subscriber that panics loses only the report.
     pub(crate) fn log_report(&self, process: ProcessId, report: &Report) {
+        caught(|| self.count_and_log(process, report));
+    }
+
+    fn count_and_log(&self, process: ProcessId, report: &Report) {
         let counters = &self.counters;
         if let Report::KeysKilled { servers, .. } = report {
             counters.servers_killed.fetch_add(*servers as u64, Ordering::Relaxed);

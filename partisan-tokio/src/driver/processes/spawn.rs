@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use partisan_proto::driver::built_in::RemoteSpawn;
-use partisan_proto::driver::host::panic_text;
+use partisan_proto::driver::host::{caught, panic_text};
 use partisan_proto::interface::{self, ProcessAct};
 use partisan_proto::types::Serial;
 use partisan_proto::{ExitReason, ProcessId};
@@ -155,7 +155,7 @@ impl Future for Running {
         self.exit_notifier.reason = match ready!(poll_caught(self.code.as_mut(), cx)) {
             Ok(reason) => reason,
             Err(text) => {
-                tracing::error!(process = %self.id, panic = text, "a process panicked");
+                caught(|| tracing::error!(process = %self.id, panic = text, "a process panicked"));
                 ExitReason::panicked(&text)
             }
         };

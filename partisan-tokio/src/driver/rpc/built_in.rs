@@ -11,6 +11,7 @@ use super::functions::Function;
 use crate::driver::Driver;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::processes::{Spawn, Start};
+use crate::types::panics::drop_contained;
 
 impl EventLoop {
     /// Runs a built-in function. Requests for other servers never reach this method.
@@ -50,6 +51,7 @@ impl EventLoop {
         let spawn = RemoteSpawn::new(reply_to, request);
         // The upgrade fails once all node handles are dropped, which shuts the node down.
         let Some(requests) = self.driver.requests.upgrade() else {
+            drop_contained("a spawnable", code);
             self.feedback.push(spawn.on_refused(&CommandError::Stopping));
             return Ok(());
         };

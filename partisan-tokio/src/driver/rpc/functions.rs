@@ -24,6 +24,7 @@ use crate::driver::event_loop::LoopRequest;
 use crate::driver::processes::ProcessState;
 use crate::driver::processes::spawn::Task;
 use crate::types::error::NodeError;
+use crate::types::panics::Contained;
 use crate::types::sync::Mutex;
 
 /// The limit on the total size of the arguments of all running functions, in bytes.
@@ -222,6 +223,7 @@ where
     F: Fn(T) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<R, E>> + Send + 'static,
 {
+    let run = Contained::new("a function", run);
     Arc::new(move |payload| match partisan_proto::types::read_whole(&payload) {
         Err(_) => Box::pin(std::future::ready(Err(Failure::NotUnderstood))),
         Ok(argument) => {

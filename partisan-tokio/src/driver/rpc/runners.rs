@@ -23,6 +23,7 @@ use crate::driver::calls::handled::KindId;
 use crate::driver::calls::record_error;
 use crate::driver::processes::{Sender, catch_panic, end_tasks};
 use crate::io::TaskKind;
+use crate::types::panics::caught;
 use crate::types::sync::Mutex;
 
 /// The maximum number of idle workers. Any further worker exits after its job.
@@ -149,7 +150,7 @@ impl Job {
         drop(span);
 
         let result = result.unwrap_or_else(|text| {
-            tracing::error!(function = %name, panic = text, "a function panicked");
+            caught(|| tracing::error!(function = %name, panic = text, "a function panicked"));
             Err(Failure::Exited(ExitReason::panicked(&text)))
         });
         // This fails when the node has stopped.

@@ -32,6 +32,7 @@ use crate::io::NodeRuntime;
 use crate::io::network::listener::bind;
 use crate::io::network::tcp::Tcp;
 use crate::types::error::StartError;
+use crate::types::panics::caught;
 use crate::types::sync::Mutex;
 use cache::Cache;
 use events::Recent;
@@ -124,7 +125,7 @@ impl Site {
                 "refused an HTTP request for `{host:.260}`; if that is this node, add the name \
                  without its port to `http_hosts`. Further refusals are not logged"
             );
-            tracing::warn!(target: "partisan::cluster", "{text}");
+            caught(|| tracing::warn!(target: "partisan::cluster", "{text}"));
             self.node.driver.emit(NodeEvent::HttpHostRefused { text });
         });
     }
@@ -266,7 +267,7 @@ async fn accept(port: Arc<Port>, side: Side, site: Arc<Site>) {
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::debug!(%error, "an HTTP connection was not accepted");
+                caught(|| tracing::debug!(%error, "an HTTP connection was not accepted"));
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
@@ -302,7 +303,7 @@ async fn accept(port: Arc<Port>, side: Side, site: Arc<Site>) {
 
 fn warn_of_overflow(node: &Node, source: IpAddr) {
     let text = "the HTTP port has too many connections; idle ones are closed";
-    tracing::warn!(target: "partisan::cluster", %source, "{text}");
+    caught(|| tracing::warn!(target: "partisan::cluster", %source, "{text}"));
     node.driver.emit(NodeEvent::TooManyHttpConnections { source });
 }
 
