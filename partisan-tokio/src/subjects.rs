@@ -117,6 +117,7 @@ pub mod operations {
     #[cfg(feature = "http")]
     pub use crate::telemetry::http::{HttpOptions, HttpServer};
     pub use crate::telemetry::{HealthError, ReadyGuard};
+    pub use crate::types::error::NoThread;
 
     // Other types that appear in this module's signatures.
     #[doc(no_inline)]

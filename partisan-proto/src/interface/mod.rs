@@ -38,6 +38,8 @@ pub use context::{Context, Me};
 pub(crate) use environment::Environment;
 pub use event::{Event, TlsBinding};
 pub use neighbors::Neighbors;
+#[doc(hidden)]
+pub use notification::advice_for_write;
 pub use notification::{
     DialError, ExchangeOutcome, LaneFault, LeaseLoss, LeaseStatus, Notification,
 };

@@ -374,7 +374,7 @@ pub enum LeaseStatus {
     )]
     NoMajority,
     /// This voter cannot persist its highest fencing token, for this reason.
-    #[error("this voter cannot store its fencing token: {0}; free space or fix the permissions")]
+    #[error("this voter cannot store its fencing token: {0}{advice}", advice = advice_for_write(.0))]
     NotStored(String),
     /// This voter lacks its highest fencing token, and too few other voters can supply it.
     #[error(
@@ -400,6 +400,13 @@ impl LeaseStatus {
     pub const fn is_failure(&self) -> bool {
         !matches!(self, Self::Working | Self::Waiting(_) | Self::Stray(_))
     }
+}
+
+/// The advice that follows the `cause` of a failed write to the state directory. It is empty if the
+/// cause brings its own advice, after a semicolon.
+#[must_use]
+pub fn advice_for_write(cause: &str) -> &'static str {
+    if cause.contains("; ") { "" } else { "; free space or fix the permissions" }
 }
 
 /// Why a process lost its lease.

@@ -22,6 +22,7 @@ use crate::api::Node;
 use crate::driver::rpc::functions::typed;
 use crate::io::files::fence::FenceFile;
 use crate::types::boxed::Boxed;
+use crate::types::error::NoThread;
 use crate::types::sync::Mutex;
 
 /// A handle through which local processes acquire the cluster's leases: see [`Node::leases`].
@@ -83,6 +84,9 @@ pub enum LeaseError {
     /// The holder has exited.
     #[error("{0:?} has exited and holds no lease; do no more work on its behalf")]
     Ended(ProcessId),
+    /// The operating system refused a thread, in which a voter reads its stored fencing token.
+    #[error(transparent)]
+    NoThread(NoThread),
 }
 
 /// # Leases
@@ -142,7 +146,8 @@ impl Node {
     /// then works as usual.
     ///
     /// # Errors
-    /// [`LeaseError::Start`]; [`LeaseError::OtherOptions`] if the node already uses other options.
+    /// [`LeaseError::Start`]; [`LeaseError::NoThread`]; [`LeaseError::OtherOptions`] if the node
+    /// already uses other options.
     pub async fn leases(&self, options: LeaseOptions) -> Result<Leases, LeaseError> {
         self.start_leases_boxed(options).await
     }
@@ -178,7 +183,7 @@ impl Node {
         let worker = self.driver.fence_worker.clone();
         let claim = std::sync::Weak::clone(&self.driver.claim);
         let file = FenceFile::new(self.driver.machine.disk(), worker, claim, directory, self.id());
-        let stored = file.load().await;
+        let stored = file.load().await.map_err(LeaseError::NoThread)?;
         let store = move |number: u64| file.clone().raise(number).map_err(|it| it.to_string());
         let name = ProcessName::new(FENCE_STORE)?;
         self.driver.functions.add_reserved(name.clone(), typed(store));

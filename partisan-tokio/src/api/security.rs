@@ -19,7 +19,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError::Config`] for a secret that is too short; [`NodeError::NoSecret`];
-    /// [`NodeError::Stopped`].
+    /// [`NodeError::NoThread`]; [`NodeError::Stopped`].
     pub async fn change_secret(
         &self,
         secret: Secret,
@@ -31,7 +31,7 @@ impl Node {
         // A problem that this check finds is only logged and reported. The rotation proceeds.
         let error = SecretVariables::default().check(Some(&secret), previous.as_ref());
         let secrets = NewSecrets::new(secret, previous, self.config().cluster.clone()).await;
-        let secrets = secrets.ok_or(NodeError::Stopped)?;
+        let secrets = secrets.map_err(NodeError::NoThread)?.ok_or(NodeError::Stopped)?;
         self.query_loop(|reply| LoopRequest::Secrets(secrets, reply)).await??;
         if let Some(error) = &error {
             tracing::error!("{error}");

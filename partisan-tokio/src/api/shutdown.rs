@@ -19,6 +19,7 @@ impl Node {
     /// If the future is dropped, a shutdown that has begun continues. Call this again to wait for
     /// it.
     pub async fn shutdown(&self) {
+        self.driver.death.on_stop_requested();
         // An error means that the node is already stopping, so just wait for it to finish.
         let _ = self.command(Command::Stop).await;
         self.stopped().await;
@@ -36,18 +37,23 @@ impl Node {
     /// from another node.
     #[doc(alias = "decommission")]
     pub async fn retire(&self) -> Result<(), NodeError> {
+        self.driver.death.on_stop_requested();
         let left = self.query_loop(LoopRequest::Retire).await;
         self.stopped().await;
         Ok(left?.map(drop)?)
     }
 
     /// Stops the node immediately, like a crash: peers are not notified, and queues not flushed.
+    ///
+    /// It waits for a write of the membership that has begun, as long as a shutdown would.
     pub async fn abort(&self) {
+        self.driver.death.on_stop_requested();
         let _ = self.send_to_loop(LoopRequest::Abort).await;
         self.stopped().await;
     }
 
-    /// Waits until the node has stopped for any reason.
+    /// Waits until the node has stopped for any reason, which can also be
+    /// [a panic](crate::manual::operations#panics).
     pub async fn stopped(&self) {
         let mut stopped = self.driver.stopped.subscribe();
         // This cannot fail: `self` holds the sender.

@@ -27,7 +27,8 @@ impl WeakNode {
 
 impl Program for WeakNode {
     fn abort(&self) {
-        if let Some(Node { requests, .. }) = self.upgrade() {
+        if let Some(Node { driver, requests, .. }) = self.upgrade() {
+            driver.death.on_stop_requested();
             tokio::spawn(async move { requests.send(LoopRequest::Abort).await });
         }
     }
@@ -61,6 +62,7 @@ impl SimulatedNetwork {
     /// on SIGTERM, and any other node with [`Node::shutdown`].
     pub async fn terminate(&self, id: NodeId) {
         let Some(node) = self.node(id) else { return };
+        node.driver.death.on_stop_requested();
         let programs = self.programs(id);
         let running = programs.iter().rev().filter(|program| !program.has_ended());
         match running.map(|it| &**it as &dyn Any).find_map(<dyn Any>::downcast_ref::<Terminable>) {

@@ -15,6 +15,9 @@ use crate::config::unapplied::Unapplied;
 use crate::io::simulated::SimulatedNetwork;
 use crate::io::tls::TlsConfig;
 
+/// A node that stops gives its disk at least this long, even if its connections get less.
+const MIN_STORE_GRACE: Duration = Duration::from_secs(5);
+
 /// The limits of the driver. They bound its queues, with the three exceptions below.
 ///
 /// # Memory beyond these limits
@@ -66,7 +69,8 @@ pub struct DriverConfig {
     #[serde(with = "duration_text")]
     pub flush_deadline: Duration,
     /// How long a shutdown waits in total for connections to close before it drops them. If this is
-    /// at least twice `flush_deadline`, every connection gets its full deadline. Default 12 s.
+    /// at least twice `flush_deadline`, every connection gets its full deadline. A shutdown or an
+    /// abort also waits this long for a write of the membership, but at least 5 s. Default 12 s.
     #[serde(with = "duration_text")]
     pub shutdown_grace: Duration,
     /// The maximum number of accepted connections that are handshaking or closing. At this limit
@@ -154,6 +158,11 @@ impl Default for DriverConfig {
 }
 
 impl DriverConfig {
+    /// How long a node that stops waits for a write of its membership.
+    pub(crate) fn store_grace(&self) -> Duration {
+        self.shutdown_grace.max(MIN_STORE_GRACE)
+    }
+
     /// Checks that every value is within its range.
     ///
     /// # Errors

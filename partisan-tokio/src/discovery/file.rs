@@ -1,5 +1,6 @@
 //! A file that lists the addresses of nodes.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use partisan_proto::{Address, Contact};
 
 use super::{Discover, Discovering, DiscoveryError, Found};
 use crate::config::complaint::decode;
+use crate::io::blocking::run_on_pool;
 use crate::io::files::disk::read_bounded;
 use crate::types::excerpt::excerpt;
 
@@ -40,8 +42,8 @@ impl Discover for ContactFile {
         let path = self.path.clone();
         let again = self.every;
         Box::pin(async move {
-            let read = tokio::task::spawn_blocking(move || contacts(&path));
-            let contacts = read.await.map_err(|_| DiscoveryError::Panicked)??;
+            let read = run_on_pool(move || contacts(&path)).await.map_err(io::Error::other)?;
+            let contacts = read.ok_or(DiscoveryError::Panicked)??;
             Ok(Found { contacts, again })
         })
     }

@@ -2,7 +2,6 @@
 //! resulting join commands to the event loop.
 
 use std::future::poll_fn;
-use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -24,6 +23,7 @@ use crate::driver::event_loop::LoopRequest;
 use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::view::Published;
 use crate::io::TaskKind;
+use crate::types::panics::{catch, caught};
 
 /// A guard that keeps discovery running until it is dropped.
 #[derive(Debug)]
@@ -115,14 +115,16 @@ impl Task {
         }
     }
 
-    pub(crate) fn spawn(self) -> Discovery {
+    pub(crate) fn spawn(mut self) -> Discovery {
         let machine = self.driver.machine.clone();
         let runtime = self.driver.runtime.clone();
-        Discovery(Some(runtime.spawn(machine.task(TaskKind::Node, self.run())).abort_handle()))
+        // The provider is dropped outside the vital part, so a panic of its `Drop` ends only this task.
+        let task = async move { Arc::clone(&self.driver).run_vital("discovery", self.run()).await };
+        Discovery(Some(runtime.spawn(machine.task(TaskKind::Node, task)).abort_handle()))
     }
 
     /// Runs until the node has left its cluster or stopped.
-    async fn run(mut self) {
+    async fn run(&mut self) {
         self.driver.ask_loop(LoopRequest::AnnounceDiscovery).await;
         while let Some(wake_at) = self.policy.wake_at() {
             tokio::select! {
@@ -152,7 +154,12 @@ impl Task {
         let had_failed = self.policy.has_failed();
         match result {
             Ok(Found { contacts, again }) => self.policy.on_found(now, contacts, again),
-            Err(error) => self.policy.on_failure(now, error.to_string()),
+            Err(error) => {
+                // The error may be the application's, and so may its `Display` and its `Drop`.
+                let reason = caught(move || error.to_string());
+                let reason = reason.unwrap_or_else(|| DiscoveryError::Panicked.to_string());
+                self.policy.on_failure(now, reason);
+            }
         }
         if had_failed && !self.policy.has_failed() && self.id.is_some() {
             tracing::info!(provider = self.name, "discovery works again");
@@ -243,11 +250,11 @@ async fn look_up(
     mut provider: Box<dyn Discover>,
     limit: Duration,
 ) -> (Box<dyn Discover>, Result<Found, DiscoveryError>) {
-    let lookup = AssertUnwindSafe(async { provider.discover().await }).catch_unwind();
-    let result = match timeout(limit, lookup).await {
+    // The block drops a lookup that has timed out, so a panic of that drop is caught too.
+    let result = match catch(async { timeout(limit, provider.discover()).await }).await {
         Ok(Ok(result)) => result,
-        Ok(Err(_)) => Err(DiscoveryError::Panicked),
-        Err(_) => Err(DiscoveryError::Slow),
+        Ok(Err(_)) => Err(DiscoveryError::Slow),
+        Err(_) => Err(DiscoveryError::Panicked),
     };
     (provider, result)
 }

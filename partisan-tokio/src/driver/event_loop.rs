@@ -34,7 +34,8 @@ use partisan_proto::{
     Action, Address, Answer, Broadcast, Command, CommandError, Event, Instant, NodeId, Outbox,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::{AbortHandle, JoinError, JoinSet};
+use tokio::time::sleep;
 
 use crate::driver::Driver;
 use crate::driver::calls::{Ended, is_call_event};
@@ -46,14 +47,17 @@ use crate::driver::on_demand::{CallPlaces, DriverView};
 use crate::driver::processes::{Processes, QueuedOperation, Reservation};
 use crate::driver::reliable::QueuedSend;
 use crate::driver::status::Status;
-use crate::io::files::store::Store;
+use crate::io::files::writer::Store;
 use crate::io::network::stream::Stream;
 use crate::io::priority::sleep_until;
 use crate::io::tls::secret::NewSecrets;
 use crate::types::id_hasher::BuildIdHasher;
+use crate::types::panics::{caught, drop_contained, log_panic};
 use crate::types::scheduling::yield_once;
 use crate::types::send_gate::Guarded;
 
+/// The name of this task in the report of its panic.
+pub(super) const NAME: &str = "the event loop";
 /// The maximum number of events handled in one turn.
 const MAX_EVENTS_PER_TURN: usize = 256;
 /// The maximum number of process operations received by one `recv_many`. The turn then drains the
@@ -163,6 +167,12 @@ struct Work {
     requests: Vec<LoopRequest>,
 }
 
+/// How a node stops.
+enum Ending {
+    Graceful,
+    Abort,
+}
+
 /// The event loop of a node.
 pub(crate) struct EventLoop {
     pub(crate) core: partisan_proto::Node,
@@ -184,7 +194,7 @@ pub(crate) struct EventLoop {
     pub(crate) call_places: CallPlaces,
     /// The tasks of connections. Stopping waits for them.
     pub(crate) tasks: JoinSet<()>,
-    /// The tasks of listeners and dials. Stopping aborts them.
+    /// The tasks of listeners, dials and timers. Stopping aborts them.
     pub(crate) helpers: JoinSet<()>,
     pub(crate) processes: Processes,
     /// Flow control events from mailboxes, which pause and resume peers.
@@ -209,6 +219,8 @@ pub(crate) struct EventLoop {
     pub(crate) reservations: Vec<Reservation>,
     /// Exited processes and closed connections whose calls are not cleaned up yet.
     pub(crate) ended: Vec<Ended>,
+    /// Whether another [vital](super::death) task has panicked.
+    pub(super) must_abort: bool,
 }
 
 impl EventLoop {
@@ -248,11 +260,28 @@ impl EventLoop {
             feedback: Vec::new(),
             reservations: Vec::new(),
             ended: Vec::new(),
+            must_abort: false,
         }
     }
 
-    pub(crate) async fn run(mut self, queues: LoopQueues) {
-        let LoopQueues { mut events, mut requests, mut operations } = queues;
+    pub(crate) async fn run(mut self, mut queues: LoopQueues) {
+        let driver = Arc::clone(&self.driver);
+        let ending = driver.run_vital(NAME, self.run_turns(&mut queues)).await;
+
+        // Close the queues first, so that no task blocks on a loop that no longer receives.
+        queues.close();
+        self.driver.loop_capacity.close();
+        self.driver.intake.close();
+        match ending {
+            Some(Ending::Graceful) => self.end().await,
+            // After a panic the core may be inconsistent, and an abort does not use it.
+            Some(Ending::Abort) | None => self.abort().await,
+        }
+        drop_contained("the membership manager", self);
+    }
+
+    async fn run_turns(&mut self, queues: &mut LoopQueues) -> Ending {
+        let LoopQueues { events, requests, operations } = queues;
         let mut work = Work::default();
         let mut has_handles = true;
         let mut lag = LagMonitor::default();
@@ -292,8 +321,8 @@ impl EventLoop {
                 _ = events.recv_many(&mut work.events, MAX_EVENTS_PER_TURN) => {}
             }
 
-            top_up(&mut events, &mut work.events, MAX_EVENTS_PER_TURN);
-            top_up(&mut requests, &mut work.requests, MAX_REQUESTS_PER_TURN);
+            top_up(events, &mut work.events, MAX_EVENTS_PER_TURN);
+            top_up(requests, &mut work.requests, MAX_REQUESTS_PER_TURN);
             // Dequeued after the requests but handled before them, to keep each task's order.
             self.driver.intake.take(&mut work.messages);
             self.burst = self.is_paced.then(|| self.driver.bursts.take()).flatten();
@@ -307,13 +336,11 @@ impl EventLoop {
             self.now = self.driver.clock();
             lag.on_turn(self.now, due.unwrap_or(self.now), &self.driver.counters.runtime_lags);
 
-            let is_aborted = self.turn(&mut work);
-            if is_aborted || self.core.is_stopping() {
-                // Close the queues first, so that no task blocks on a loop that no longer receives.
-                drop((events, requests, operations));
-                self.driver.loop_capacity.close();
-                self.driver.intake.close();
-                return if is_aborted { self.abort().await } else { self.end().await };
+            if self.turn(&mut work) || self.must_abort {
+                return Ending::Abort;
+            }
+            if self.core.is_stopping() {
+                return Ending::Graceful;
             }
         }
     }
@@ -322,7 +349,7 @@ impl EventLoop {
     fn start_inbox_timer(&mut self) {
         let mailboxes = Arc::clone(&self.driver.mailboxes);
         self.helpers.spawn(async move {
-            tokio::time::sleep(INBOX_GRACE).await;
+            sleep(INBOX_GRACE).await;
             mailboxes.abandon_inbox();
         });
     }
@@ -530,7 +557,8 @@ impl EventLoop {
 
     /// Shuts down gracefully: connections flush their queues within their deadline, and the final
     /// state is persisted.
-    async fn end(mut self) {
+    async fn end(&mut self) {
+        let store_deadline = sleep(self.driver.limits.store_grace());
         self.helpers.shutdown().await;
         self.processes.close();
         for connection in self.connections.values() {
@@ -542,19 +570,21 @@ impl EventLoop {
         let all = async { while tasks.join_next().await.is_some() {} };
         let grace = self.driver.limits.shutdown_grace;
         if tokio::time::timeout(grace, all).await.is_err() {
-            tracing::warn!("connections were dropped: not flushed within the shutdown grace");
+            let text = "connections were dropped: not flushed within the shutdown grace";
+            caught(|| tracing::warn!("{text}"));
         }
         self.tasks.shutdown().await;
         tokio::join!(self.processes.end_tasks(grace), self.driver.functions.end_tasks(grace));
 
         if let Some(store) = self.store.take() {
-            report_panic(store.finish().await);
+            store.finish(store_deadline).await;
         }
     }
 
-    async fn abort(mut self) {
-        if let Some(store) = self.store.take() {
-            store.abort().await;
+    async fn abort(&mut self) {
+        let store_deadline = sleep(self.driver.limits.store_grace());
+        if let Some(store) = &mut self.store {
+            store.cancel().await;
         }
         self.helpers.shutdown().await;
         self.tasks.shutdown().await;
@@ -563,6 +593,22 @@ impl EventLoop {
         self.driver.calls.clear();
         let grace = self.driver.limits.shutdown_grace;
         tokio::join!(self.processes.end_tasks(grace), self.driver.functions.end_tasks(grace));
+
+        // Last, so that a stalled disk keeps no connection open and no lease holder running.
+        if let Some(store) = self.store.take() {
+            store.await_write(store_deadline).await;
+        }
+    }
+}
+
+impl LoopQueues {
+    /// Refuses all further work, and drops what is queued.
+    fn close(self) {
+        let Self { events, requests, mut operations } = self;
+        drop((events, requests));
+        while let Ok(operation) = operations.try_recv() {
+            drop_contained("a process", operation);
+        }
     }
 }
 
@@ -602,10 +648,8 @@ fn top_up<T>(from: &mut mpsc::Receiver<T>, into: &mut Vec<T>, max: usize) {
     }
 }
 
-fn report_panic(ended: Result<(), tokio::task::JoinError>) {
-    if let Err(error) = ended
-        && error.is_panic()
-    {
-        tracing::error!(%error, "a task of the driver panicked; please report this");
+fn report_panic(ended: Result<(), JoinError>) {
+    if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+        log_panic("a task of the driver", &panic);
     }
 }

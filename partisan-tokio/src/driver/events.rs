@@ -25,7 +25,7 @@ pub enum NodeEvent {
     Recovered(Recovered),
     /// The membership could not be stored. The node tries again.
     PersistFailed {
-        /// The error of the operating system.
+        /// The error of the operating system, or another cause with its advice.
         error: String,
     },
     /// A [`discovery`](crate::discovery) provider failed. The node keeps the provider's previous

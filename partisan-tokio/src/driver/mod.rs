@@ -40,6 +40,7 @@ pub(crate) mod broadcasts;
 pub(crate) mod calls;
 mod channel_cache;
 pub(crate) mod connections;
+mod death;
 pub(crate) mod event_loop;
 pub(crate) mod events;
 mod lag;

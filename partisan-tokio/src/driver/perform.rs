@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use partisan_proto::driver::services::Downs;
 use partisan_proto::interface::{Delivery, LeaseStatus};
-use partisan_proto::types::{CloseReason, ConnectionId};
+use partisan_proto::types::{CloseReason, ConnectionId, OpenError};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Event, Notification};
 use tracing::Instrument;
@@ -16,6 +16,7 @@ use crate::driver::events::NodeEvent;
 use crate::driver::message_tickets::ReplySink;
 use crate::driver::messaging::mailboxes::Arrived;
 use crate::io::NodeActivity;
+use crate::types::panics::{catch, log_panic};
 
 /// The target of log events about the cluster.
 const CLUSTER: &str = "partisan::cluster";
@@ -50,7 +51,11 @@ impl EventLoop {
                 let tcp_timeout = self.driver.limits.tcp_timeout;
                 let machine = self.driver.machine.clone();
                 let dialing = async move {
-                    let result = machine.dial(&addresses, timeout, tcp_timeout).await;
+                    let dialed = catch(machine.dial(&addresses, timeout, tcp_timeout)).await;
+                    let result = dialed.unwrap_or_else(|panic| {
+                        log_panic("a dial", &panic);
+                        Err(OpenError::System)
+                    });
                     // This fails only if the event loop has exited; nobody needs the result then.
                     let _ = events.send(LoopEvent::Dialed { connection, result }).await;
                 };
@@ -75,7 +80,7 @@ impl EventLoop {
             Action::Serve(request) => self.serve(request),
             Action::End { process, reason } => self.on_process_ended(process, &reason),
             Action::Persist(bytes) => {
-                if let Some(store) = &self.store {
+                if let Some(store) = &mut self.store {
                     store.write(bytes);
                 }
             }

@@ -24,6 +24,7 @@ use crate::config::driver::DriverConfig;
 use crate::driver::broadcasts::{Bursts, QueryHandlers, Subscriptions};
 use crate::driver::calls::handled::CallMetrics;
 use crate::driver::calls::{CallTables, Spans};
+use crate::driver::death::Death;
 use crate::driver::event_loop::{LoopEvent, LoopQueues, LoopRequest};
 use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::messaging::interception::Interception;
@@ -39,11 +40,13 @@ use crate::driver::services::Services;
 use crate::driver::traffic::Traffic;
 use crate::driver::view::Published;
 use crate::io::files::claim::Claim;
-use crate::io::files::store::{Recovered, StoreFailures};
+use crate::io::files::store::Recovered;
 use crate::io::files::worker::FileWorker;
+use crate::io::files::writer::StoreStatus;
 use crate::io::network::protocols::ErlangConnections;
 use crate::io::tls::Tls;
 use crate::io::{Machine, NodeRuntime, SteadyClock};
+use crate::types::log_limit::LogLimit;
 use crate::types::send_gate::SendGate;
 use crate::types::sync::Mutex;
 use crate::types::watch;
@@ -99,12 +102,12 @@ pub struct NodeCounters {
 #[derive(Debug, Default)]
 pub(crate) struct DriverCounters {
     pub(crate) accept_errors: AtomicU64,
-    pub(crate) persist_failures: Arc<StoreFailures>,
     pub(crate) stalled: AtomicU64,
     pub(crate) errors: AtomicU64,
     pub(crate) warnings: AtomicU64,
     pub(crate) report_limit: Mutex<ReportLimit>,
     pub(crate) casts_lost: AtomicU64,
+    pub(crate) failed_casts: Mutex<LogLimit>,
     pub(crate) servers_killed: AtomicU64,
     pub(crate) runtime_lags: AtomicU64,
     /// The counts of each histogram that have already been reported to the application's recorder.
@@ -151,6 +154,7 @@ pub(crate) struct Driver {
     pub(crate) state_dir: Option<PathBuf>,
     /// The claim on the state directory. Weak, so that handles of a stopped node do not hold it.
     pub(crate) claim: Weak<Claim>,
+    pub(crate) store_status: Arc<StoreStatus>,
     /// Reads and writes the file of a voter's fencing token.
     pub(crate) fence_worker: FileWorker,
 
@@ -172,8 +176,9 @@ pub(crate) struct Driver {
     pub(crate) has_stopped: AtomicBool,
     /// Whether the core may hold mail for names that are not registered yet.
     pub(super) is_starting: AtomicBool,
-    /// True from the first phase of a graceful shutdown on.
+    /// True from the first phase of a graceful shutdown on, or once a vital task has panicked.
     pub(crate) is_stopping: AtomicBool,
+    pub(crate) death: Death,
 
     // The receivers of messages and broadcasts.
     pub(crate) mailboxes: Arc<Mailboxes>,
@@ -293,6 +298,7 @@ impl Driver {
             has_stopped: AtomicBool::new(false),
             is_starting: AtomicBool::new(core.is_starting()),
             is_stopping: AtomicBool::new(false),
+            death: Death::default(),
             calls: CallTables::new(config.calls.clone(), core.instance()),
             spans: Spans::new(core.spec().name().to_string(), machine.root_span()),
             handled: CallMetrics::new(),
@@ -327,6 +333,7 @@ impl Driver {
             node_names: core.names(),
             state_dir,
             claim,
+            store_status: Arc::default(),
             fence_worker: FileWorker::default(),
             subscribers: Mutex::new(Some(broadcast::Sender::new(limits.event_queue))),
             config,
@@ -432,7 +439,7 @@ impl Driver {
         NodeCounters {
             protocol,
             accept_errors: read(&self.counters.accept_errors),
-            persist_failures: read(&self.counters.persist_failures.count),
+            persist_failures: read(&self.store_status.failures),
             undeliverable: read(&self.mailboxes.undeliverable),
             unopened: self.mailboxes.unopened(),
             unreceived: read(&self.subscriptions.unreceived),

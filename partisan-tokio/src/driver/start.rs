@@ -16,17 +16,19 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
-use super::event_loop::{EventLoop, LoopRequest};
+use super::event_loop::{self, EventLoop, LoopRequest};
 use super::events::{EventStream, NodeEvent};
 use super::listening::accept;
 use super::shared::{Driver, Prepared};
 use crate::config::settings::Settings;
 use crate::io::files::claim::Claim;
-use crate::io::files::store::{self, Loaded, Store};
+use crate::io::files::store::{self, Loaded};
+use crate::io::files::writer::Store;
 use crate::io::network::stream::Listener;
 use crate::io::network::{interfaces, reach};
 use crate::io::{NodeActivity, NodeRuntime, TaskKind, tls};
 use crate::types::error::StartError;
+use crate::types::panics::caught;
 use crate::types::scheduling::reset_pace;
 
 /// A node that has started.
@@ -111,11 +113,13 @@ pub(crate) async fn start(
     let helpers = spawn_helpers(&driver, listeners, &spec, derived);
 
     let running = EventLoop::new(core, out, Arc::clone(&driver), helpers, store).run(queues);
+    // The loop catches the panics of its turns itself. The subscriber can also panic at the span.
+    let running = Arc::clone(&driver).run_vital(event_loop::NAME, running.in_current_span());
     let machine = driver.machine.clone();
     let birth = driver.mailboxes.birth();
     machine.observe(NodeActivity::Started(birth, &driver.config));
-    let running = running.map(move |()| machine.observe(NodeActivity::Stopped(birth)));
-    let running = driver.services.priority.add(Box::pin(running.in_current_span()), || true);
+    let running = running.map(move |_| machine.observe(NodeActivity::Stopped(birth)));
+    let running = driver.services.priority.add(Box::pin(running), || true);
     tokio::spawn(driver.machine.task(TaskKind::Node, running));
     drop(span);
 
@@ -172,11 +176,9 @@ const fn writer(config: &Config) -> Option<&'static str> {
 
 /// Spawns the task that stores the membership.
 fn spawn_store(driver: &Arc<Driver>, file: PathBuf, claim: Arc<Claim>) -> Store {
-    let failures = Arc::clone(&driver.counters.persist_failures);
+    let status = Arc::clone(&driver.store_status);
     let driver = Arc::clone(driver);
-    Store::start(file, claim, failures, move |error| {
-        driver.emit(NodeEvent::PersistFailed { error })
-    })
+    Store::start(file, claim, status, move |error| driver.emit(NodeEvent::PersistFailed { error }))
 }
 
 /// Spawns the tasks that accept connections, renew certificates and warn about addresses.
@@ -189,7 +191,8 @@ fn spawn_helpers(
     let mut helpers = JoinSet::new();
     let backlog = Arc::new(Semaphore::new(driver.limits.accept_backlog));
     for listener in listeners {
-        helpers.spawn(accept(listener, Arc::clone(&backlog), Arc::clone(driver)).in_current_span());
+        let accepting = accept(listener, Arc::clone(&backlog), Arc::clone(driver));
+        helpers.spawn(vital(driver, "a listener", accepting));
     }
 
     helpers.spawn(warn_of_loopback(Arc::clone(spec), driver.subscribe()).in_current_span());
@@ -198,7 +201,7 @@ fn spawn_helpers(
         let on_change = move |warning: Option<String>| {
             driver.overviews.lost_address.lock().clone_from(&warning);
             if let Some(text) = warning {
-                tracing::warn!(target: "partisan::cluster", "{text}");
+                caught(|| tracing::warn!(target: "partisan::cluster", "{text}"));
                 driver.emit(NodeEvent::AddressLost { text });
             }
         };
@@ -206,15 +209,27 @@ fn spawn_helpers(
     }
 
     if let Some(tls) = &driver.tls {
-        let driver = Arc::clone(driver);
+        let emitter = Arc::clone(driver);
         let warn = move |text| {
             tracing::warn!(target: "partisan::cluster", "{text}");
-            driver.emit(NodeEvent::CertificateWarning { text });
+            emitter.emit(NodeEvent::CertificateWarning { text });
         };
-        helpers.spawn(tls::renew(Arc::clone(tls), warn).in_current_span());
+        helpers.spawn(vital(
+            driver,
+            "the reloading of certificates",
+            tls::renew(Arc::clone(tls), warn),
+        ));
     }
 
     helpers
+}
+
+fn vital<F: Future>(
+    driver: &Arc<Driver>,
+    name: &'static str,
+    task: F,
+) -> impl Future<Output = ()> + use<F> {
+    Arc::clone(driver).run_vital(name, task.in_current_span()).map(drop)
 }
 
 /// Whether only this machine can dial these addresses.

@@ -1,15 +1,20 @@
-//! Runs blocking work without making simulations nondeterministic.
+//! Runs blocking work without making simulations nondeterministic, and without a panic at the
+//! thread limit.
 //!
 //! The operating system decides when work on tokio's blocking pool completes relative to other
 //! tasks, and no runtime setting changes that. So a simulation is halted while such work runs.
 
-use std::panic::resume_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::thread;
 
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tracing::Span;
+
+use crate::types::error::NoThread;
+use crate::types::panics::panic_text;
+use crate::types::sync::Mutex;
 
 thread_local! {
     /// Each simulated network on this thread holds a clone, so a count above 1 means "simulated".
@@ -65,4 +70,29 @@ pub fn spawn_blocking<T: Send + 'static>(
     };
     // `join` blocks the simulation's only thread, so no other task runs during the work.
     tokio::spawn(async { thread::spawn(work).join().unwrap_or_else(|panic| resume_unwind(panic)) })
+}
+
+/// Runs work of the library on tokio's blocking pool. Returns `None` if the work panics, or if the
+/// runtime is shutting down.
+pub(crate) async fn run_on_pool<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<Option<T>, NoThread> {
+    Ok(start_on_pool(work)?.await.ok().flatten())
+}
+
+/// Starts work of the library on tokio's blocking pool. After an error, it does not begin any more.
+pub(super) fn start_on_pool<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<JoinHandle<Option<T>>, NoThread> {
+    let slot = Arc::new(Mutex::new(Some(work)));
+    let queued = Arc::clone(&slot);
+    let run = move || {
+        let work = queued.lock().take();
+        work.map(|work| work())
+    };
+    catch_unwind(AssertUnwindSafe(|| tokio::task::spawn_blocking(run))).map_err(|panic| {
+        // Tokio keeps the job in its queue, and would run it whenever it next gets a thread.
+        slot.lock().take();
+        NoThread { reason: panic_text(&*panic) }
+    })
 }

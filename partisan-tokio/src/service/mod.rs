@@ -214,6 +214,10 @@ impl Service {
 
     /// [Ends the startup](Node::finish_startup), allows the node to become ready, and returns once it has
     /// [shut down](Service#the-stop).
+    ///
+    /// # Panics
+    /// If [a panic has ended the node](crate::manual::operations#panics), this resumes that panic
+    /// once the node has stopped, so that the program does not exit with 0.
     pub async fn run(self) {
         let stopping = self.stopping();
         let work = async {
@@ -228,6 +232,11 @@ impl Service {
     ///
     /// # Errors
     /// The error that `work` returns, after the node has stopped.
+    ///
+    /// # Panics
+    /// If [a panic has ended the node](crate::manual::operations#panics), this resumes that panic
+    /// once the node has stopped and `work` has had its `stop_grace`. An error of `work` is returned
+    /// instead. A panic after a stop was requested is only logged.
     pub async fn run_with<E>(
         mut self,
         work: impl IntoFuture<Output = Result<(), E>>,
@@ -244,7 +253,7 @@ impl Service {
             outcome = work => outcome,
         };
         self.finish().await;
-        outcome
+        outcome.inspect(|()| self.resume_panic())
     }
 
     fn finish(&mut self) -> Boxed<'_, ()> {
@@ -254,6 +263,12 @@ impl Service {
                 self.node().shutdown().await;
             }
         })
+    }
+
+    fn resume_panic(&self) {
+        if let Some(panic) = self.node().driver.death.take_panic() {
+            std::panic::resume_unwind(panic);
+        }
     }
 
     fn read_and_start(options: ServiceOptions) -> Boxed<'static, Result<Self, ServiceError>> {
@@ -324,6 +339,7 @@ impl Service {
 
     /// Begins the shutdown without waiting for the application's work.
     fn stop(&self) {
+        self.node().driver.death.on_stop_requested();
         self.work.has_begun.cancel();
         self.work.is_finished.cancel();
         self.host.stop.cancel();

@@ -70,10 +70,11 @@ impl ServiceOptions {
     /// [shutdown](super::Service#the-stop) began, or one second after a second signal. No
     /// destructors run in that case.
     ///
-    /// Without this, a task that hangs in `spawn_blocking` keeps the process alive after `main` has
-    /// returned, and only SIGKILL terminates it. Choose a little less than your service manager
-    /// allows, such as 29 seconds for the 30 of Kubernetes. This applies only to options from
-    /// [`ServiceOptions::from_env`], because other services do not own their process.
+    /// Without this, a task that hangs in `spawn_blocking`, or a stalled write to the state
+    /// directory, keeps the process alive after `main` has returned, and only SIGKILL terminates it.
+    /// Choose a little less than your service manager allows, such as 29 seconds for the 30 of
+    /// Kubernetes. This applies only to options from [`ServiceOptions::from_env`], because other
+    /// services do not own their process.
     pub const fn exit_within(mut self, deadline: Duration) -> Self {
         self.exit_deadline = Some(deadline);
         self

@@ -37,7 +37,7 @@ pub async fn start<T>(
     // Behind a stuck child, its siblings get a second grace period. `FIXED_PHASES` has the default one.
     let extension = limits.process_grace.saturating_sub(PROCESS_GRACE);
     let processes = limits.process_grace.saturating_add(extension);
-    let configured = processes.saturating_add(limits.shutdown_grace);
+    let configured = processes.saturating_add(limits.store_grace());
     let deadline = configured.saturating_add(plan.stop_grace).saturating_add(FIXED_PHASES);
     plan.options = plan.options.exit_within(deadline);
     let (service, started) = Service::launch(plan, operator, on_start).await?;

@@ -1,6 +1,7 @@
 //! The task that handles a service's signals and shuts its node down gracefully.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tokio::time::timeout;
@@ -34,7 +35,8 @@ pub(super) struct Work {
 
 impl Task {
     pub(super) async fn run(mut self) {
-        let is_signaled = self.serve().await;
+        let driver = Arc::clone(&self.host.node.driver);
+        let is_signaled = driver.run_vital("the task of the service", self.serve()).await;
         let Self { host, plan, components, mut signals, manager, work } = self;
 
         // The node is not ready from now on.
@@ -61,7 +63,7 @@ impl Task {
 
         // The service has replaced the default signal handler, which would have terminated the
         // process. Exit here, so that an application that hangs during startup does not survive.
-        if is_signaled && !work.has_begun.is_cancelled() {
+        if is_signaled == Some(true) && !work.has_begun.is_cancelled() {
             host.operator.tell("the application has not finished starting; exiting");
             std::process::exit(1);
         }

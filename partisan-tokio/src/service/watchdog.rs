@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::ServiceError;
 use super::signals::Signals;
+use crate::io::blocking::run_on_pool;
 
 /// After a second signal, the process has this long to abort its node and return from `main`.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,6 +66,6 @@ async fn guard(mut signals: Signals, stop: CancellationToken, deadline: Duration
     };
     let write =
         move || writeln!(std::io::stderr(), "partisan: still running after {cause}; exiting");
-    _ = timeout(WRITE_TIMEOUT, tokio::task::spawn_blocking(write)).await;
+    _ = timeout(WRITE_TIMEOUT, run_on_pool(write)).await;
     process::exit(1);
 }

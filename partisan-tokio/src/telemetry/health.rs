@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::driver::readiness::NotReady;
-use partisan_proto::interface::LeaseStatus;
+use partisan_proto::interface::{LeaseStatus, advice_for_write};
 use thiserror::Error;
 
 use super::sample::Sample;
@@ -28,9 +28,10 @@ pub enum HealthError {
     )]
     Alone,
     /// The membership cannot be stored, so a restarted node would not find its cluster.
-    #[error("the membership cannot be stored: {error}; free space or fix the permissions")]
+    #[error("the membership cannot be stored: {error}{}", advice_for_write(error))]
     NotStored {
-        /// The error of the operating system.
+        /// The error of the operating system, or another cause with its advice, such as a write
+        /// that has stalled for 10 s.
         error: String,
     },
     /// The node is a lease voter that has just started and cannot vote yet. Stopping another voter
@@ -127,11 +128,13 @@ impl Sample {
     pub(crate) fn health(&self) -> Result<(), HealthError> {
         let status = self.status()?;
         status.company.as_ref().map_err(HealthError::of)?;
-        match (&self.not_stored, &status.leases) {
-            (Some(error), _) => Err(HealthError::NotStored { error: error.clone() }),
-            (_, Some(leases)) if leases.is_failure() => Err(HealthError::Leases(leases.clone())),
-            _ => Ok(()),
+        if let Some(error) = &self.not_stored {
+            return Err(HealthError::NotStored { error: error.clone() });
         }
+        // The lease server knows only of writes that have ended.
+        let stalled = self.fence_stall.clone().map(LeaseStatus::NotStored);
+        let failure = stalled.or_else(|| status.leases.clone().filter(LeaseStatus::is_failure));
+        failure.map_or(Ok(()), |leases| Err(HealthError::Leases(leases)))
     }
 
     pub(crate) fn ready(&self) -> Result<(), HealthError> {

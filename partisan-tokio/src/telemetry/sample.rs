@@ -44,6 +44,8 @@ pub(crate) struct Sample {
     pub(crate) is_stopping: bool,
     /// Why the membership cannot be stored.
     pub(crate) not_stored: Option<String>,
+    /// Describes a write of the fencing token that has stalled.
+    pub(crate) fence_stall: Option<String>,
     /// Whether a [`ReadyGuard`](crate::ReadyGuard) exists.
     pub(crate) is_starting: bool,
     pub(crate) certificate: Option<CertificateStatus>,
@@ -120,7 +122,8 @@ impl Sample {
             status,
             stopped,
             is_stopping: driver.is_stopping(),
-            not_stored: driver.counters.persist_failures.last.lock().clone(),
+            not_stored: driver.store_status.error(),
+            fence_stall: driver.fence_worker.stall(),
             is_starting,
             certificate: node.certificate(),
             roster_nodes: driver.services.groups.get().and_then(|it| it.read().roster_len()),

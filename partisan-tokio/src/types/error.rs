@@ -140,6 +140,21 @@ pub enum StartError {
     /// first, and with `panic = "abort"` the program ends instead.
     #[error("a node needs a tokio runtime with timers; build the runtime with `enable_all()`")]
     NoTimers,
+    /// The operating system refused a thread, in which the node derives the keys of its secret.
+    #[error(transparent)]
+    NoThread(NoThread),
+}
+
+/// The operating system refused to start a thread.
+///
+/// Tokio reports this only by a panic, which the node catches. The panic hook runs first, and with
+/// `panic = "abort"` the program ends instead.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("no thread can start: {reason}; raise the limit on threads")]
+#[non_exhaustive]
+pub struct NoThread {
+    /// The message of tokio, with the error of the operating system.
+    pub reason: String,
 }
 
 /// Why a command to a running node failed.
@@ -189,6 +204,9 @@ pub enum NodeError {
     /// The condition did not become true within the deadline.
     #[error("the condition did not become true within the deadline")]
     Deadline,
+    /// The operating system refused a thread, in which the node derives the keys of a new secret.
+    #[error(transparent)]
+    NoThread(NoThread),
 }
 
 /// Why a message was not queued.

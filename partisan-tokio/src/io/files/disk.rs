@@ -11,6 +11,7 @@ use std::time::Duration;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{Random, Seed};
 
+use crate::io::blocking::run_on_pool;
 use crate::types::sync::Mutex;
 
 /// The maximum latency of a sync on a simulated disk.
@@ -145,7 +146,8 @@ impl Disk {
         match &self.0 {
             None => {
                 let disk = self.clone();
-                tokio::task::spawn_blocking(move || work(&disk)).await.map_err(io::Error::other)?
+                let result = run_on_pool(move || work(&disk)).await.map_err(io::Error::other)?;
+                result.ok_or_else(interrupted)?
             }
             Some(disk) if disk.files.lock().generation == disk.generation => work(self),
             Some(_) => pending().await,
@@ -323,6 +325,11 @@ impl Content {
             self.current = self.synced.clone();
         }
     }
+}
+
+/// The error of an operation that has ended without a result, as when its runtime shuts down.
+pub(super) fn interrupted() -> io::Error {
+    io::Error::other("the file operation was interrupted")
 }
 
 /// Whether `directory` is the parent of `file`. The empty path and `.` are equivalent.

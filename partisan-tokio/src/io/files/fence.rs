@@ -10,6 +10,7 @@ use super::claim::Claim;
 use super::disk::Disk;
 use super::store::replace;
 use super::worker::FileWorker;
+use crate::types::error::NoThread;
 
 /// One voter's stored token. The file holds it as text, with its bitwise complement as a checksum.
 #[derive(Clone, Debug)]
@@ -34,15 +35,24 @@ impl FenceFile {
     }
 
     /// Returns the token, or `None` if the file is missing or corrupt.
-    pub(crate) async fn load(&self) -> Option<u64> {
+    ///
+    /// # Errors
+    /// If the file could not be looked at. Its token must not count as lost then.
+    pub(crate) async fn load(&self) -> Result<Option<u64>, NoThread> {
         let path = self.path.clone();
-        let read = self.perform(move |disk| disk.read_now(&path)).await;
+        let read = match self.perform(move |disk| disk.read_now(&path)).await {
+            Ok(bytes) => Ok(bytes),
+            Err(error) => match error.downcast::<NoThread>() {
+                Ok(no_thread) => return Err(no_thread),
+                Err(error) => Err(error.kind()),
+            },
+        };
         let token = read.as_deref().ok().and_then(parse);
-        if token.is_none() && !read.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+        if token.is_none() && read != Err(io::ErrorKind::NotFound) {
             let file = self.path.display();
             tracing::warn!(%file, "the stored fencing token is unusable; asking the other voters");
         }
-        token
+        Ok(token)
     }
 
     /// Raises the stored token to at least `token`, and returns once that is durable.
@@ -52,11 +62,11 @@ impl FenceFile {
             let stored = disk.read_now(&path).ok().as_deref().and_then(parse);
             let token = token.max(stored.unwrap_or(0));
             let text = format!("{token} {}\n", !token);
-            replace(&path, disk, text.as_bytes()).inspect_err(|error| {
-                tracing::warn!(%error, file = %path.display(), "the fencing token cannot be stored");
-            })
+            replace(&path, disk, text.as_bytes())
         };
-        self.perform(write).await
+        self.perform(write).await.inspect_err(|error| {
+            self.worker.log_failure("the fencing token", &self.path, &error.to_string());
+        })
     }
 
     async fn perform<T: Send + 'static>(
@@ -72,7 +82,7 @@ impl FenceFile {
             let _claim = claim.upgrade().ok_or_else(|| io::Error::other("the node has stopped"))?;
             work(&disk)
         };
-        self.worker.run(claimed_work).await
+        self.worker.run(&self.path, claimed_work).await
     }
 }
 
@@ -99,17 +109,17 @@ mod tests {
             Path::new("state"),
             node,
         );
-        assert_eq!(file.load().await, None);
+        assert_eq!(file.load().await, Ok(None));
 
         for token in [7, 3] {
             file.clone().raise(token).await.unwrap();
-            assert_eq!(file.load().await, Some(7));
+            assert_eq!(file.load().await, Ok(Some(7)));
         }
 
         // The second number is the bitwise complement of the token.
         assert_eq!(disk.read(&file.path).await.unwrap(), b"7 18446744073709551608\n");
         disk.write(&file.path, "6 18446744073709551608\n").await.unwrap();
-        assert_eq!(file.load().await, None);
+        assert_eq!(file.load().await, Ok(None));
     }
 
     #[tokio::test]

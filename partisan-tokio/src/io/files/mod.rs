@@ -5,3 +5,4 @@ pub(crate) mod disk;
 pub(crate) mod fence;
 pub(crate) mod store;
 pub(crate) mod worker;
+pub(crate) mod writer;

@@ -49,7 +49,7 @@ pub(crate) async fn prepare(
     let required = tls.encryption == EncryptionMode::Required || !has_secret;
     let secrets = config.secret.iter().chain(&config.previous_secret).cloned().collect();
     let keys = secret::stretch_all(secrets, config.cluster.clone()).await;
-    let keys = keys.ok_or(StartError::NoSecretKeys)?;
+    let keys = keys.map_err(StartError::NoThread)?.ok_or(StartError::NoSecretKeys)?;
     let tls = Tls::new(Some(name.clone()), tls)?;
     Ok(Some((Encryption::new(required, keys), Arc::new(tls))))
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::files::Files;
 use super::identity::Identity;
 use super::session::Tls;
+use crate::io::blocking::run_on_pool;
 use crate::types::error::StartError;
 
 /// How long changed files must stay unchanged before they are used. A half-written CA file would
@@ -39,11 +39,12 @@ pub(crate) async fn renew(tls: Arc<Tls>, warn: impl Fn(String)) {
     }
 }
 
-/// Applies the files if they have changed. Returns `None` while they are being written.
+/// Applies the files if they have changed. Returns `None` while they are being written, or if no
+/// thread can start.
 async fn reload(tls: &Arc<Tls>) -> Option<Result<(), String>> {
     let read = async || {
         let tls = Arc::clone(tls);
-        spawn_blocking(move || Files::read(&tls.config)).await.ok().flatten()
+        run_on_pool(move || Files::read(&tls.config)).await.ok()?.flatten()
     };
     let old = tls.files.lock().clone()?;
     let new = read().await?;
@@ -56,9 +57,8 @@ async fn reload(tls: &Arc<Tls>) -> Option<Result<(), String>> {
         return None;
     }
     let tls = Arc::clone(tls);
-    spawn_blocking(move || tls.replace(&old, &new).map_err(|error| tls.explain(&error, &new)))
-        .await
-        .ok()
+    let replace = move || tls.replace(&old, &new).map_err(|error| tls.explain(&error, &new));
+    run_on_pool(replace).await.ok()?
 }
 
 impl Tls {

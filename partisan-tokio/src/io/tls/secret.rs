@@ -6,15 +6,17 @@ use partisan_proto::types::{ClusterName, ConfigError};
 
 use super::config::EncryptionMode;
 use super::session::Tls;
+use crate::io::blocking::run_on_pool;
+use crate::types::error::NoThread;
 
 /// Derives a key from each secret, on the blocking pool because that takes a fraction of a second.
 /// Returns `None` if the runtime is shutting down.
 pub(super) async fn stretch_all(
     secrets: Vec<Secret>,
     cluster: ClusterName,
-) -> Option<Vec<StretchedKey>> {
+) -> Result<Option<Vec<StretchedKey>>, NoThread> {
     let all = move || secrets.iter().map(|secret| stretch(secret, &cluster)).collect();
-    tokio::task::spawn_blocking(all).await.ok()
+    run_on_pool(all).await
 }
 
 /// The new secrets of a running node, with their keys.
@@ -31,10 +33,10 @@ impl NewSecrets {
         secret: Secret,
         previous: Option<Secret>,
         cluster: ClusterName,
-    ) -> Option<Self> {
+    ) -> Result<Option<Self>, NoThread> {
         let secrets = [&secret].into_iter().chain(&previous).cloned().collect();
         let keys = stretch_all(secrets, cluster).await?;
-        Some(Self { secret, previous, keys })
+        Ok(keys.map(|keys| Self { secret, previous, keys }))
     }
 
     pub(crate) fn apply(
@@ -60,6 +62,6 @@ mod tests {
         let stopped =
             tokio::runtime::Builder::new_current_thread().build().unwrap().handle().clone();
         let keys = stretch_all(vec![Secret("a shared secret!".into())], "c".parse().unwrap());
-        assert_eq!(stopped.block_on(keys), None);
+        assert_eq!(stopped.block_on(keys), Ok(None));
     }
 }

@@ -1,5 +1,6 @@
 //! Formats a node's events for its console and for `partisan ctl monitor`.
 
+use partisan_proto::interface::advice_for_write;
 use partisan_proto::processes::groups::RosterEvent;
 use partisan_proto::types::CloseReason;
 
@@ -40,7 +41,7 @@ pub fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
         ),
         NodeEvent::PersistFailed { error } => warning(
             "state-not-stored",
-            format!("the membership cannot be stored: {error}; free space or fix the permissions"),
+            format!("the membership cannot be stored: {error}{}", advice_for_write(error)),
         ),
         NodeEvent::DiscoveryFailed { provider, error } => {
             warning("discovery-failed", format!("{provider}: no nodes were found: {error}"))

@@ -8,8 +8,11 @@ mod prompt;
 mod settings;
 
 use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
+use partisan_proto::driver::host::panic_text;
 use partisan_tokio::program::requests::{LogLevel, Reply};
 use partisan_tokio::program::{self, HANDLER, Host, Operator, harmless, name, perform};
 use partisan_tokio::{Broadcast, Broadcasts, Mailbox, Node, Overflow, Service};
@@ -75,11 +78,11 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
         console.print("stopping; a second signal stops at once");
         Ok::<_, Infallible>(())
     };
-    tokio::select! {
+    let outcome = tokio::select! {
         biased;
-        _ = service.run_with(work) => {}
-        () = events::print_notices(&mut notices, &console) => {}
-    }
+        outcome = fail_on_panic(service.run_with(work)) => outcome,
+        () = events::print_notices(&mut notices, &console) => Ok(()),
+    };
 
     // Print the notices that were still queued when the service stopped.
     while let Ok(text) = notices.try_recv() {
@@ -90,7 +93,14 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
         let _ = event_printer.await;
     }
     console.close();
-    Ok(())
+    outcome
+}
+
+/// Turns the panic that has ended the node into an ordinary failure of the program.
+async fn fail_on_panic(service: impl Future) -> Result<(), Failure> {
+    AssertUnwindSafe(service).catch_unwind().await.map(drop).map_err(|panic| {
+        Failure::failed(format!("the node has ended by a panic: {}", panic_text(&*panic)))
+    })
 }
 
 /// The startup banner: the node's addresses, its HTTP pages and any warnings.
@@ -175,5 +185,17 @@ async fn print_broadcasts(node: Node, mut broadcasts: Broadcasts, console: Conso
             .unwrap_or_else(|_| format!("({} bytes)", message.payload().len()));
         let from = name(&node, message.from());
         console.print(&format!("{from} to all: {}", harmless(&text)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_that_the_service_resumes_gives_the_exit_code_1() {
+        let failure = fail_on_panic(async { panic!("a bug") }).await.unwrap_err();
+        assert_eq!(failure.code, 1);
+        assert!(failure.text.ends_with("a bug"), "{}", failure.text);
     }
 }
