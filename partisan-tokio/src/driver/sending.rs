@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use partisan_proto::driver::fast_path::{LanePicker, SendPath};
 use partisan_proto::driver::queues::Share;
+use partisan_proto::interface::Server;
 use partisan_proto::types::{CallError, Failure, HandlerId};
 use partisan_proto::wire::{AppHeader, Destination, FRAME_PREFIX};
 use partisan_proto::{ChannelId, CommandError, Instant, NodeId};
@@ -19,6 +20,7 @@ use super::connections::{Admit, Connection, EnqueueError, Outgoing, Payload, Pee
 use super::messaging::mailbox::MailboxQueue;
 use super::view::Published;
 use crate::types::error::SendError;
+use crate::types::panics::caught;
 
 thread_local! {
     /// This thread's lane picker, and the [`Published::number`] of the routes it is valid for.
@@ -172,25 +174,35 @@ impl Driver {
     #[cold]
     pub(crate) fn on_cast_lost(&self, to: NodeId, error: &SendError) {
         let lost = self.counters.casts_lost.fetch_add(1, Ordering::Relaxed) + 1;
-        match error {
+        caught(|| match error {
             SendError::Encode(_) => tracing::warn!(%to, %error, lost, "a cast was not sent"),
             SendError::Command(_) if lost.is_power_of_two() => {
                 tracing::warn!(%to, %error, lost, "a cast was not sent");
             }
             _ => tracing::debug!(%to, %error, lost, "a cast was not sent"),
-        }
+        });
     }
 
-    /// Counts and logs an `rpc_cast` that was not sent, or found no capacity.
-    pub(crate) fn on_cast_outcome(&self, to: NodeId, outcome: &Result<Bytes, CallError>) {
-        let error = match outcome {
-            Err(CallError::NotSent(error)) => error.clone(),
+    /// Logs an `rpc_cast` that has failed. One that was not sent, or found no capacity, counts as lost.
+    pub(crate) fn on_cast_outcome(&self, server: &Server, outcome: &Result<Bytes, CallError>) {
+        let Server::Function(to, function) = server else { return };
+        let cause = match outcome {
+            Err(CallError::NotSent(error)) => return self.on_cast_lost(*to, &error.clone().into()),
             Err(CallError::TooManyCalls { .. } | CallError::Failed(Failure::Overloaded)) => {
-                CommandError::QueueFull(to)
+                return self.on_cast_lost(*to, &CommandError::QueueFull(*to).into());
             }
+            Err(CallError::Failed(Failure::NoFunction)) => "there is no such function",
+            Err(CallError::Failed(Failure::NotUnderstood)) => "its argument has another type",
+            // The error itself is the application's data.
+            Err(CallError::Failed(Failure::Thrown(_))) => "the function returned an error",
+            // The function may have succeeded, or its own node has logged its panic.
             _ => return,
         };
-        self.on_cast_lost(to, &error.into());
+
+        let text = format!("an `rpc_cast` of `{function}` failed: {cause}");
+        if self.counters.failed_casts.lock().admit(&text) {
+            caught(|| tracing::warn!(%to, "{text}"));
+        }
     }
 
     /// Since when the lane for this ordering key has been stalled: frames queued, but none written.

@@ -106,7 +106,7 @@ impl<'a> PendingCall<'a> {
     pub(crate) async fn any(driver: Arc<Driver>, order: &Order, call: Call, is_cast: bool) -> Self {
         let request = call.request;
         let timeout = call.timeout;
-        let node = call.server.node();
+        let cast_to = is_cast.then(|| call.server.clone());
         let (caller, outcome) = oneshot::channel();
 
         let adapter = || CallAdapter::new(&driver).traced(driver.spans.current());
@@ -117,7 +117,10 @@ impl<'a> PendingCall<'a> {
                 // If the node has stopped, this drops the sender, which reports `Stopped`.
                 _ = permit.in_order(order.sender(), call);
             }
-            _ if is_cast => Calls(adapter()).cast(call, Caller::Cast(Box::new((caller, node)))),
+            server if is_cast => {
+                let caller = Caller::Cast(Box::new((caller, server.clone())));
+                Calls(adapter()).cast(call, caller);
+            }
             _ => Calls(adapter()).call(call, Caller::Task(caller)),
         }
 
@@ -128,8 +131,8 @@ impl<'a> PendingCall<'a> {
         if let Some(mut receiver) = pending.outcome.take_if(|_| is_detached) {
             // An outcome that comes after this is counted by the thread that has it.
             receiver.close();
-            if let Ok(outcome) = receiver.try_recv() {
-                pending.driver.on_cast_outcome(node, &outcome);
+            if let Some((server, outcome)) = cast_to.zip(receiver.try_recv().ok()) {
+                pending.driver.on_cast_outcome(&server, &outcome);
             }
         }
         pending

@@ -10,7 +10,7 @@ use partisan_proto::driver::call::{
     CallDriver, CallRoute, CallTable, Calls, Deadline, follower_bytes,
 };
 use partisan_proto::driver::queues::Share;
-use partisan_proto::interface::{Lane, Request, Servant};
+use partisan_proto::interface::{Lane, Request, Servant, Server};
 use partisan_proto::types::{
     CallError, ConnectionId, Failure, Instance, ReplyTo, RequestId, Serial, TraceParent,
 };
@@ -32,8 +32,8 @@ pub(crate) enum Caller {
     Task(OutcomeSender),
     /// Into the mailbox of an actor, as a signal.
     Actor(Arc<ProcessState>),
-    /// As `Task`, for a cast to this node. Once the task has stopped waiting, a loss is counted.
-    Cast(Box<(OutcomeSender, NodeId)>),
+    /// As `Task`, for a cast to this server. Once the task has stopped waiting, a failure is logged.
+    Cast(Box<(OutcomeSender, Server)>),
 }
 
 impl From<OutcomeSender> for Caller {
@@ -165,9 +165,9 @@ impl CallDriver for CallAdapter<'_> {
             // This fails if the task no longer waits for the reply.
             Caller::Task(task) => _ = task.send(result),
             Caller::Cast(cast) => {
-                let (task, node) = *cast;
+                let (task, server) = *cast;
                 if let Err(outcome) = task.send(result) {
-                    self.driver.on_cast_outcome(node, &outcome);
+                    self.driver.on_cast_outcome(&server, &outcome);
                 }
             }
             Caller::Actor(actor) => {

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::interfaces::scopes;
 use super::resolve::resolve;
 use super::socket::prepare;
+use crate::types::log_limit::LogLimit;
 use crate::types::sync::Mutex;
 
 /// The delay before the next attempt starts in parallel (RFC 8305's Connection Attempt Delay).
@@ -75,28 +76,32 @@ where
     }
 
     let mut next_dial_at = Instant::now();
-    let mut last_error = OpenError::NoAddress;
+    let mut last_failure = Failure::from(OpenError::NoAddress);
     loop {
         tokio::select! {
             biased;
             Some(found) = lookups.join_next(), if !lookups.is_empty() => {
                 // A lookup that has panicked, timed out or failed counts as an empty result.
-                let mut found = if let Ok(Ok(Ok(found))) = found { found } else { Vec::new() };
+                let (mut found, cause) = match found {
+                    Ok(Ok(Ok(found))) => (found, None),
+                    Ok(Ok(Err(error))) => (Vec::new(), error.raw_os_error().map(|_| error)),
+                    _ => (Vec::new(), None),
+                };
                 if found.is_empty() {
-                    last_error = OpenError::Unresolved;
+                    last_failure = Failure { error: OpenError::Unresolved, cause };
                 }
                 history.lock().sort(&mut found);
                 found.into_iter().take(MAX_RECORDS).for_each(|target| pending.add(target));
             }
             Some(ended) = dials.join_next(), if !dials.is_empty() => {
-                last_error = match ended {
+                last_failure = match ended {
                     // The results nest as: task join, then timeout, then connect.
                     Ok(Ok(Ok(connected))) => return Ok(connected),
-                    Ok(Ok(Err(error))) => classify(&error),
-                    Ok(Err(_)) => OpenError::TimedOut,
-                    Err(_) => OpenError::System,
+                    Ok(Ok(Err(error))) => Failure::of_connect(error),
+                    Ok(Err(_)) => OpenError::TimedOut.into(),
+                    Err(_) => OpenError::System.into(),
                 };
-                tracing::debug!(error = %last_error, "dial failed");
+                tracing::debug!(error = %last_failure.error, "dial failed");
                 // After a failure, dial the next target without waiting for the attempt delay.
                 next_dial_at = Instant::now();
             }
@@ -110,8 +115,44 @@ where
                 next_dial_at = Instant::now() + ATTEMPT_DELAY;
             }
             // No lookups, dials or targets remain.
-            else => return Err(last_error),
+            else => {
+                last_failure.log_cause(addresses, history);
+                return Err(last_failure.error);
+            }
         }
+    }
+}
+
+/// Why an attempt has failed.
+struct Failure {
+    error: OpenError,
+    /// The error of the operating system, if `error` does not tell it.
+    cause: Option<io::Error>,
+}
+
+impl Failure {
+    fn of_connect(cause: io::Error) -> Self {
+        let error = classify(&cause);
+        Self { error, cause: (error == OpenError::System).then_some(cause) }
+    }
+
+    fn log_cause(&self, addresses: &[Address], history: &Mutex<DialHistory>) {
+        if let Some(error) = &self.cause
+            && history.lock().logged_causes.admit(&error.to_string())
+        {
+            let addresses = Vec::from_iter(addresses.iter().map(Address::to_string)).join(", ");
+            tracing::warn!(
+                %error, addresses,
+                "the operating system refused a dial; check the firewall, and the limits on open \
+                 files, ephemeral ports and threads"
+            );
+        }
+    }
+}
+
+impl From<OpenError> for Failure {
+    fn from(error: OpenError) -> Self {
+        Self { error, cause: None }
     }
 }
 
@@ -163,16 +204,17 @@ impl PendingTargets {
     }
 }
 
-/// The order in which targets were last dialed.
+/// The order in which targets were last dialed, and why the machine has refused dials.
 #[derive(Debug, Default)]
 pub(crate) struct DialHistory {
     last: u64,
     last_dialed: OrderedMap<SocketAddr, u64>,
+    logged_causes: LogLimit,
 }
 
 impl DialHistory {
     const fn new() -> Self {
-        Self { last: 0, last_dialed: OrderedMap::new() }
+        Self { last: 0, last_dialed: OrderedMap::new(), logged_causes: LogLimit::new() }
     }
 
     /// Sorts the targets by their last dial, the oldest first.
