@@ -8,3 +8,5 @@ mod name_servers;
 mod runtimes;
 #[cfg(target_os = "linux")]
 mod signals;
+#[cfg(target_os = "linux")]
+mod stalled_disk;

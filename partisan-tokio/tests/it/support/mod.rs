@@ -5,6 +5,7 @@ pub mod authority;
 pub mod counter;
 pub mod dns;
 mod isolation;
+pub mod log;
 pub mod own_process;
 pub mod program;
 pub mod proxy;

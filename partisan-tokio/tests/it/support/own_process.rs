@@ -39,7 +39,8 @@ async fn run(mut command: Command, body: impl AsyncFnOnce()) {
     // The closure's type is named `CRATE::MODULE::TEST::{{closure}}`.
     let (_, test) = type_name_of_val(&body).split_once("::").unwrap();
     let test = test.trim_end_matches("::{{closure}}");
-    let output = command.args(["--exact", test]).env(IS_CHILD, "yes").output().unwrap();
+    let output =
+        command.args(["--include-ignored", "--exact", test]).env(IS_CHILD, "yes").output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && report.contains(" 1 passed"), "{report}{errors}");
