@@ -1,6 +1,7 @@
 //! The log names the cause of a failure, at a limited rate, and without the application's bytes.
 #![cfg(target_os = "linux")]
 
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use partisan_tokio::prelude::*;
@@ -154,6 +155,46 @@ async fn a_deleted_state_directory_is_named_and_stays_deleted() {
         eventually(|| node.counters().persist_failures >= 2).await;
         assert_is_named("membership").await;
         assert!(!directory.exists());
+    })
+    .await;
+}
+
+/// Blocks its thread in each call, until the sender of its channel is gone.
+#[derive(Debug)]
+struct Blocker(Arc<Mutex<mpsc::Receiver<()>>>);
+
+impl Protocol for Blocker {
+    type Call = ();
+    type Reply = ();
+    type Cast = Never;
+}
+
+impl AsyncServer for Blocker {
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) {
+        _ = self.0.lock().unwrap().recv();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+#[ignore = "waits for 5 s of real time"]
+async fn a_keyed_handler_that_blocks_its_thread_is_logged_and_may_still_reply() {
+    in_own_process(async || {
+        let log = Log::install();
+        let node = start("a@127.0.0.1").await;
+        let leases = node.leases(LeaseOptions::single_node(&node.name())).await.unwrap();
+        let (unblock, blocked) = mpsc::channel();
+        let blocked = Arc::new(Mutex::new(blocked));
+        let create = move |_| Blocker(Arc::clone(&blocked));
+        let keyed = Keyed::start(&leases, KeyedOptions::new("blockers").unwrap(), create).await;
+        let keyed = keyed.unwrap();
+
+        let watch = async {
+            eventually(|| !log.complaints("has blocked its thread").is_empty()).await;
+            drop(unblock);
+        };
+        let (reply, ()) = tokio::join!(keyed.call_with("stuck", &(), 2 * DEADLINE), watch);
+        reply.unwrap();
+        assert!(log.complaint("has blocked its thread").contains("\"stuck\" in `blockers`"));
     })
     .await;
 }
