@@ -155,7 +155,7 @@ impl ProcessHost {
         runner.set_mailbox_limit(limit);
         runner.share_status(&self.status);
         if self.splits_steps {
-            runner.allow_split_steps();
+            runner.allow_split_steps(&self.status);
         }
 
         let label = runner.label();

@@ -44,7 +44,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     clock: TimeOfDay,
     rtt: Option<RttEstimator>,
     names: Option<NodeNames>,
-    /// `None` unless the actor is a supervisor.
+    /// `None` unless the actor is a supervisor or splits its steps.
     status: Option<HostStatus>,
     schedule: Schedule,
     mailbox_limit: Load,
@@ -172,22 +172,28 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// Tells a supervisor about its driver. Other actors do not need it.
     #[doc(hidden)]
     pub fn share_status(&mut self, status: &HostStatus) {
-        self.status = self.supervisor().map(|_| status.clone());
+        if self.supervisor().is_some() {
+            self.status = Some(status.clone());
+        }
     }
 
     /// Lets a behavior split its step at each reply, so that the reply does not wait for the held
     /// inputs behind it. While [`Runner::is_step_split`] is true, the driver's next step must then
     /// be [`Runner::continue_step`], even if the output is congested.
     #[doc(hidden)]
-    pub fn allow_split_steps(&mut self) {
-        self.schedule.can_split = caught(|| self.actor.can_split_steps()).unwrap_or_default();
+    pub fn allow_split_steps(&mut self, status: &HostStatus) {
+        if caught(|| self.actor.can_split_steps()) == Some(true) {
+            self.schedule.can_split = true;
+            self.status.get_or_insert_with(|| status.clone());
+        }
     }
 
     /// Lets an async handler yield although it has queued an action. The driver must call
-    /// [`Runner::resume`].
+    /// [`Runner::resume`], and have called [`Runner::allow_split_steps`].
     #[doc(hidden)]
     pub const fn allow_yields(&mut self) {
-        self.schedule.can_yield = true;
+        // An actor of the application that wraps a behavior may not pass on a resume.
+        self.schedule.can_yield = self.schedule.can_split;
     }
 
     /// Whether the actor waits for [`Runner::continue_step`].
@@ -334,8 +340,8 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// Lets the actor go on with the step that it has split.
     #[doc(hidden)]
     pub fn continue_step(&mut self, step: Step<'_>) {
+        // The output is not told of a new step, because its limit applies only between whole steps.
         self.schedule.is_split = false;
-        self.output.on_step(None);
         self.run(step, |actor, cx| actor.continue_step(cx));
     }
 

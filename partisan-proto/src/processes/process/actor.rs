@@ -370,7 +370,8 @@ impl<'a> ActorContext<'a> {
         self.rtt.map(RttEstimator::get).unwrap_or_default()
     }
 
-    /// Whether the node spawns no more processes because it shuts down. Only supervisors are told.
+    /// Whether the node spawns no more processes because it shuts down. Only supervisors and actors
+    /// that split their steps are told.
     pub(crate) fn is_node_stopping(&self) -> bool {
         self.status.as_ref().is_some_and(HostStatus::is_stopping)
     }

@@ -19,10 +19,14 @@ pub(crate) struct Schedule {
 impl ActorContext<'_> {
     /// Splits the step if it has replied since `mark`, and if the driver allows that. The driver then
     /// performs the effects so far, and continues the step. Returns whether the actor must return now.
+    ///
+    /// No step is split at a shutdown, because a kill between its parts would prevent `terminate`.
     #[inline]
     pub(crate) fn split_after_reply(&mut self, mark: usize) -> bool {
         let is_reply = |effect: &Effect| matches!(effect, Effect::Act(ProcessAct::Reply { .. }));
-        let is_split = self.schedule.can_split && self.effects_since(mark).iter().any(is_reply);
+        let is_split = self.schedule.can_split
+            && self.effects_since(mark).iter().any(is_reply)
+            && !self.is_node_stopping();
         self.schedule.is_split |= is_split;
         is_split
     }

@@ -206,7 +206,7 @@ pub(crate) fn actor_task(
     runner.set_rtt_estimator(driver.rtt.clone());
     runner.set_names(driver.node_names.clone());
     runner.share_status(&driver.host_status);
-    runner.allow_split_steps();
+    runner.allow_split_steps(&driver.host_status);
     runner.allow_yields();
     runner.set_mailbox_limit(process.state().mailbox.limit());
     runner.share_callers(Arc::clone(&process.node().driver) as _);

@@ -21,7 +21,7 @@ use tokio::task::coop::unconstrained;
 use tokio::task::yield_now;
 
 use super::{ITEMS, Runs, compute_for};
-use crate::support::{me, pass, simulated_pair, start_simulated};
+use crate::support::{me, pass, simulated_pair, soon, start_simulated};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const NAP: Duration = Duration::from_millis(50);
@@ -33,6 +33,9 @@ enum Job {
     Nap,
     Compute,
     ComputeForLong,
+    /// Also sets a monitor, which needs the event loop.
+    MonitorAndComputeForLong,
+    SendMegabyte(ProcessId),
     ComputeThenCast,
     CastThenCompute,
     /// Takes the reply to the oldest open call, if that has arrived.
@@ -81,6 +84,11 @@ impl AsyncServer for Worker {
             Job::Nap => cx.sleep(NAP).await,
             Job::Compute => self.shared.runs.on_slow_item(),
             Job::ComputeForLong => compute_for(Duration::from_millis(20)),
+            Job::MonitorAndComputeForLong => {
+                cx.act(|cx| _ = cx.monitor(cx.me()));
+                compute_for(Duration::from_millis(20));
+            }
+            Job::SendMegabyte(to) => cx.send(to, Bytes::from_static(&[0; 1 << 20])),
             Job::ComputeThenCast => {
                 self.shared.runs.on_slow_item();
                 self.audit().await;
@@ -231,15 +239,16 @@ async fn a_server_whose_handlers_yield_terminates_despite_a_long_backlog() {
     }
 }
 
-/// Queues jobs that take 20 s behind one that awaits, so that the server holds them.
-async fn hold_long_jobs(worker: &ServerHandle<Worker>, as_calls: bool) -> Vec<RequestHandle<()>> {
-    let mut calls = Vec::new();
+/// Queues these jobs as calls behind one that awaits, so that the server holds them.
+async fn hold_calls(
+    worker: &ServerHandle<Worker>,
+    job: Job,
+    count: usize,
+) -> Vec<RequestHandle<()>> {
     worker.cast(&Job::Nap).await;
-    for _ in 0..ITEMS {
-        match as_calls {
-            true => calls.push(worker.send_request(&Job::ComputeForLong, HOUR).await.unwrap()),
-            false => worker.cast(&Job::ComputeForLong).await,
-        }
+    let mut calls = Vec::new();
+    for _ in 0..count {
+        calls.push(worker.send_request(&job, HOUR).await.unwrap());
     }
     calls
 }
@@ -247,15 +256,36 @@ async fn hold_long_jobs(worker: &ServerHandle<Worker>, as_calls: bool) -> Vec<Re
 #[tokio::test(start_paused = true)]
 async fn a_server_terminates_after_held_inputs_that_outlast_the_grace_period() {
     // The shutdown is requested before or after the server has begun with the held inputs.
-    for (delay, as_calls) in [NAP / 2, 2 * NAP].into_iter().flat_map(|it| [(it, false), (it, true)])
-    {
-        let node = start_simulated("a@one").await;
-        let (worker, shared) = start_worker(&node).await;
-        let _calls = hold_long_jobs(&worker, as_calls).await;
-        pass(delay).await;
-        node.shutdown().await;
-        assert!(shared.has_terminated.load(Ordering::Relaxed), "after {delay:?}, {as_calls}");
+    for delay in [NAP / 2, 2 * NAP] {
+        for call in [None, Some(Job::ComputeForLong), Some(Job::MonitorAndComputeForLong)] {
+            let node = start_simulated("a@one").await;
+            let (worker, shared) = start_worker(&node).await;
+            let _calls =
+                hold_calls(&worker, call.unwrap_or(Job::Nothing), call.map_or(0, |_| 400)).await;
+            for _ in 0..call.map_or(400, |_| 0) {
+                worker.cast(&Job::ComputeForLong).await;
+            }
+            pass(delay).await;
+            node.shutdown().await;
+            assert!(shared.has_terminated.load(Ordering::Relaxed), "{call:?} after {delay:?}");
+        }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn held_calls_whose_output_waits_for_a_slow_receiver_do_not_end_their_server() {
+    const CALLS: usize = 400;
+    let node = start_simulated("a@one").await;
+    let (worker, _) = start_worker(&node).await;
+    let mut receiver = me(&node).await;
+    let calls = hold_calls(&worker, Job::SendMegabyte(receiver.id()), CALLS).await;
+    pass(Duration::from_secs(1)).await;
+
+    for _ in 0..CALLS {
+        soon(receiver.receive()).await.unwrap();
+    }
+    try_join_all(calls.into_iter().map(RequestHandle::answer)).await.unwrap();
+    worker.call(&Job::Nothing).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
