@@ -14,7 +14,7 @@ use crate::processes::behaviour::Report;
 use crate::processes::host::{
     Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Output, Place, Sender,
 };
-use crate::processes::{Actor, Effect};
+use crate::processes::{Actor, Effect, Input};
 use crate::types::{CommandError, Duration, ExitReason, Instant, NodeId, ProcessName, Serial};
 use crate::wire::Frame;
 
@@ -254,6 +254,14 @@ impl EffectDriver for Port<'_> {
     }
 
     fn end(&mut self, reason: ExitReason) {
+        let runner = self.host.processes.get(&self.process).map(|entry| &entry.runner);
+        if let Some(failure) = runner.and_then(|runner| runner.refusal_at_exit(&reason)) {
+            while let Some(entry) = self.host.mailboxes.take(Key::Process(self.process)) {
+                if let Input::Request { reply_to, .. } = entry.into() {
+                    self.act(ProcessAct::Reply { reply_to, result: Err(failure.clone()) });
+                }
+            }
+        }
         self.host.end(self.process, reason);
     }
 

@@ -23,7 +23,7 @@ use crate::processes::process::time_of_day::TimeOfDay;
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::log::NodeNames;
 use crate::types::rtt::RttEstimator;
-use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial, TraceParent};
+use crate::types::{ExitReason, Failure, Instant, ProcessId, ProcessName, Serial, TraceParent};
 
 /// A run ends once it has offered this many copies to mailboxes.
 #[doc(hidden)]
@@ -233,6 +233,17 @@ impl<A: Actor + ?Sized> Runner<A> {
     #[must_use]
     pub const fn is_keyed_server(&self) -> bool {
         self.is_keyed_server
+    }
+
+    /// The failure for the requests that are still in the mailbox when the actor exits for this
+    /// reason. `None` if they fail as those do that may have run.
+    ///
+    /// A keyed server that has crashed refuses its requests, so that they go to its successor. It cannot
+    /// do that itself for those that arrive between its last step and its exit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refusal_at_exit(&self, reason: &ExitReason) -> Option<Failure> {
+        (self.is_keyed_server && !reason.is_orderly()).then_some(Failure::NoProcess)
     }
 
     /// Whether the actor was [waiting](Actor::is_waiting) at the end of its last step.

@@ -213,6 +213,9 @@ impl EffectDriver for Performer<'_> {
 
     fn end(&mut self, reason: ExitReason) {
         self.actor.process.state().set_running_handler(self.actor.runner.running_handler());
+        if let Some(failure) = self.actor.runner.refusal_at_exit(&reason) {
+            self.actor.process.refuse_queued(&failure);
+        }
         let Some(event_loop) = &mut self.event_loop else {
             return self.actor.end = Some(Box::new(reason));
         };

@@ -12,7 +12,7 @@ use partisan_proto::driver::host::{Sender, SignalIndex};
 use partisan_proto::driver::mailbox::Revoked;
 use partisan_proto::interface::{Alias, Lane, MonitorOptions, NodeFilter, ProcessAct, Server};
 use partisan_proto::processes::Actor;
-use partisan_proto::types::{Target, TimerId, write_whole};
+use partisan_proto::types::{Failure, Target, TimerId, write_whole};
 use partisan_proto::{Answer, Command, ExitReason, NodeId, ProcessId, ProcessName, Signal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -228,6 +228,16 @@ impl Process {
             self.state.mailbox.take(&mut self.prefetched, Load::default(), waker);
         }
         self.has_prefetched()
+    }
+
+    /// Closes the mailbox, fails the requests in it, and drops its other entries.
+    pub(super) fn refuse_queued(&mut self, failure: &Failure) {
+        self.state.mailbox.close();
+        while self.prefetch() {
+            if let Some(Entry::Request(reply_to, _)) = self.next_prefetched() {
+                self.node.driver.reply_now(reply_to, Err(failure.clone()));
+            }
+        }
     }
 
     /// Waits until [`Process::take_urgent`] has a signal. Returns `false` if no more can arrive.

@@ -1,16 +1,17 @@
 //! Keys whose servers crash in a timer that each start sets.
 
+use std::collections::BTreeSet;
 use std::error::Error;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use partisan_proto::processes::keyed::START_PAUSE;
 use partisan_tokio::prelude::*;
-use partisan_tokio::{ExitReason, Failure, KeyedError, LeaseOptions};
+use partisan_tokio::{Activation, ExitReason, Failure, KeyedError, LeaseOptions};
 use tokio::time::Instant;
 
-use crate::support::{DEADLINE, simulated_pair};
+use crate::support::{DEADLINE, LONG_TIMEOUT, simulated_pair, start};
 
 /// Panics in a timer right after its start if it `is_doomed`, and at the call `true`.
 #[derive(Debug)]
@@ -92,4 +93,18 @@ async fn crashes_that_requests_cause_delay_no_start() {
         assert_eq!(host.call("key", &true).await, Err(KeyedError::Failed(crash)));
     }
     assert!(began.elapsed() < START_PAUSE);
+}
+
+/// On several threads, a call reaches its server at about the moment of the exit.
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_call_that_races_with_a_crash_goes_to_the_next_server() {
+    let node = start("a@127.0.0.1").await;
+    let voter = LeaseOptions::single_node(&node.name()).length(LONG_TIMEOUT);
+    let leases = node.leases(voter).await.unwrap();
+    let started = Mutex::new(BTreeSet::new());
+    let create = move |it: Activation| Alarm { is_doomed: started.lock().unwrap().insert(it.key) };
+    let alarms = Keyed::start(&leases, KeyedOptions::new("alarms").unwrap(), create).await.unwrap();
+    for key in 0..30 {
+        alarms.call_with(&key.to_string(), &false, DEADLINE).await.unwrap();
+    }
 }
