@@ -49,15 +49,17 @@ impl Driver {
     fn on_vital_panic(&self, task: &str, panic: Panic) {
         let text = panic_text(&*panic);
         let node = self.published.load().spec.name().clone();
+
+        // Record the panic first, because the application may request a stop while the log is slow.
+        let was_stopping = self.is_stopping.swap(true, Ordering::AcqRel);
+        if !was_stopping && !self.death.is_stop_requested.load(Ordering::Acquire) {
+            *self.death.panic.lock() = Some(panic);
+        }
         caught(|| tracing::error!(%node, panic = text, "{task} panicked, so the node has to stop"));
 
         // A graceful shutdown that has begun goes on, unless the event loop itself has panicked.
-        if self.is_stopping.swap(true, Ordering::AcqRel) {
-            return;
+        if !was_stopping {
+            self.operations.run(|event_loop| event_loop.must_abort = true);
         }
-        if !self.death.is_stop_requested.load(Ordering::Acquire) {
-            *self.death.panic.lock() = Some(panic);
-        }
-        self.operations.run(|event_loop| event_loop.must_abort = true);
     }
 }

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use partisan_proto::Instant;
-use tracing::{Instrument, Span};
+use tracing::Span;
 
 use super::Driver;
 use super::processes::spawn::Task;
-use crate::types::panics::caught;
+use crate::types::panics::{caught, in_current_span};
 
 /// A smaller delay is the ordinary jitter of timers.
 const MIN_LAG: Duration = Duration::from_millis(20);
@@ -55,7 +55,7 @@ impl Driver {
             if driver.machine.can_spawn_threads() {
                 driver.start_helper_thread();
             }
-            driver.services.priority.add(Box::pin(server.in_current_span()), || true).await;
+            driver.services.priority.add(Box::pin(in_current_span(server)), || true).await;
         })
     }
 

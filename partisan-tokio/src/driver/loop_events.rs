@@ -7,13 +7,13 @@ use partisan_proto::types::{CloseReason, ConnectionId, OpenError};
 use partisan_proto::wire::{DecodeError, Decoded, Frames};
 use partisan_proto::{ChannelId, Event};
 use tokio::sync::OwnedSemaphorePermit;
-use tracing::Instrument;
 
 use super::event_loop::{EventLoop, LoopEvent};
 use crate::driver::calls::Ended;
 use crate::driver::connections::{Connection, serve};
 use crate::driver::processes::Reservation;
 use crate::io::network::stream::Stream;
+use crate::types::panics::in_current_span;
 
 impl EventLoop {
     pub(super) fn on_event(&mut self, event: LoopEvent, handled: &mut HandledFrames) {
@@ -143,7 +143,7 @@ impl EventLoop {
         self.handshaking.insert(id);
 
         let task =
-            serve(Arc::clone(&connection), stream, Arc::clone(&self.driver)).in_current_span();
+            in_current_span(serve(Arc::clone(&connection), stream, Arc::clone(&self.driver)));
         let is_membership =
             move || connection.lane().is_none_or(|lane| lane.channel == ChannelId::MEMBERSHIP);
         self.tasks.spawn(self.driver.services.priority.add(Box::pin(task), is_membership));

@@ -7,7 +7,6 @@ use partisan_proto::interface::{Delivery, LeaseStatus};
 use partisan_proto::types::{CloseReason, ConnectionId, OpenError};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Event, Notification};
-use tracing::Instrument;
 
 use crate::driver::calls::{Ended, HELD_CALL};
 use crate::driver::connections::{Admit, EnqueueError, Outgoing, PeerLane};
@@ -16,7 +15,7 @@ use crate::driver::events::NodeEvent;
 use crate::driver::message_tickets::ReplySink;
 use crate::driver::messaging::mailboxes::Arrived;
 use crate::io::NodeActivity;
-use crate::types::panics::{catch, log_panic};
+use crate::types::panics::{catch, in_current_span, log_panic};
 
 /// The target of log events about the cluster.
 const CLUSTER: &str = "partisan::cluster";
@@ -59,7 +58,7 @@ impl EventLoop {
                     // This fails only if the event loop has exited; nobody needs the result then.
                     let _ = events.send(LoopEvent::Dialed { connection, result }).await;
                 };
-                self.dials.insert(connection, self.helpers.spawn(dialing.in_current_span()));
+                self.dials.insert(connection, self.helpers.spawn(in_current_span(dialing)));
             }
             Action::Send { connection, frame } => self.send(connection, &frame),
             Action::Close { connection, reason, flush } => self.close(connection, reason, flush),

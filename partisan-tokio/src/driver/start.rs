@@ -14,7 +14,6 @@ use partisan_proto::{
 };
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tracing::Instrument;
 
 use super::event_loop::{self, EventLoop, LoopRequest};
 use super::events::{EventStream, NodeEvent};
@@ -28,7 +27,7 @@ use crate::io::network::stream::Listener;
 use crate::io::network::{interfaces, reach};
 use crate::io::{NodeActivity, NodeRuntime, TaskKind, tls};
 use crate::types::error::StartError;
-use crate::types::panics::caught;
+use crate::types::panics::{caught, in_current_span};
 use crate::types::scheduling::reset_pace;
 
 /// A node that has started.
@@ -114,7 +113,7 @@ pub(crate) async fn start(
 
     let running = EventLoop::new(core, out, Arc::clone(&driver), helpers, store).run(queues);
     // The loop catches the panics of its turns itself. The subscriber can also panic at the span.
-    let running = Arc::clone(&driver).run_vital(event_loop::NAME, running.in_current_span());
+    let running = Arc::clone(&driver).run_vital(event_loop::NAME, in_current_span(running));
     let machine = driver.machine.clone();
     let birth = driver.mailboxes.birth();
     machine.observe(NodeActivity::Started(birth, &driver.config));
@@ -195,7 +194,7 @@ fn spawn_helpers(
         helpers.spawn(vital(driver, "a listener", accepting));
     }
 
-    helpers.spawn(warn_of_loopback(Arc::clone(spec), driver.subscribe()).in_current_span());
+    helpers.spawn(in_current_span(warn_of_loopback(Arc::clone(spec), driver.subscribe())));
     if !derived.is_empty() {
         let driver = Arc::clone(driver);
         let on_change = move |warning: Option<String>| {
@@ -205,7 +204,7 @@ fn spawn_helpers(
                 driver.emit(NodeEvent::AddressLost { text });
             }
         };
-        helpers.spawn(reach::watch(derived, interfaces::has, on_change).in_current_span());
+        helpers.spawn(in_current_span(reach::watch(derived, interfaces::has, on_change)));
     }
 
     if let Some(tls) = &driver.tls {
@@ -229,7 +228,7 @@ fn vital<F: Future>(
     name: &'static str,
     task: F,
 ) -> impl Future<Output = ()> + use<F> {
-    Arc::clone(driver).run_vital(name, task.in_current_span()).map(drop)
+    Arc::clone(driver).run_vital(name, in_current_span(task)).map(drop)
 }
 
 /// Whether only this machine can dial these addresses.

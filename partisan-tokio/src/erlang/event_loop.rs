@@ -29,6 +29,7 @@ use super::node::{NodeEvent, View};
 use super::settings::Settings;
 use crate::io::NodeRuntime;
 use crate::io::network::stream::{Listener, Stream};
+use crate::types::panics::caught;
 use crate::types::send_gate::{Guarded, SendGate};
 use crate::types::watch;
 
@@ -400,7 +401,7 @@ impl EventLoop {
             }
             Action::Send { connection, frame } => self.send(connection, frame),
             Action::Close { connection, reason, flush } => {
-                tracing::debug!(?connection, %reason, "connection closed");
+                caught(|| tracing::debug!(?connection, %reason, "connection closed"));
                 if let Some(dialing) = self.state.dialing.remove(&connection) {
                     dialing.abort();
                 }
@@ -445,10 +446,10 @@ impl EventLoop {
     }
 
     fn notify(&self, notification: Notification) {
-        match notification.is_problem() {
+        caught(|| match notification.is_problem() {
             true => tracing::warn!(problem = ?notification.to_string(), "Erlang cluster"),
             false => tracing::info!(?notification, "Erlang cluster"),
-        }
+        });
         // An error means that there are no subscribers.
         let _ = self.events.send(NodeEvent::Notification(notification));
     }

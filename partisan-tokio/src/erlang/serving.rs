@@ -15,6 +15,8 @@ use crate::api::behaviour::ServerHandle;
 use crate::api::calls::RequestError;
 use crate::api::process::Monitor;
 use crate::api::sending::SendOptions;
+use crate::types::log_limit::LogLimit;
+use crate::types::panics::caught;
 
 /// The maximum number of calls in flight per server. Further calls are rejected.
 const MAX_CALLS: usize = 16_384;
@@ -123,6 +125,7 @@ async fn serve<I: Value, P: Protocol>(
     mut monitor: Option<Monitor>,
 ) {
     let mut calls = JoinSet::new();
+    let mut log_limit = LogLimit::new();
     let reason = loop {
         let ended = async {
             match &mut monitor {
@@ -135,7 +138,7 @@ async fn serve<I: Value, P: Protocol>(
             Some(_) = calls.join_next() => {}
             reason = ended => break reason,
             received = mailbox.recv() => match received {
-                Some(received) => forward::<I, P>(received.content, &server, &mut calls).await,
+                Some(received) => forward::<I, P>(received.content, &server, &mut calls, &mut log_limit).await,
                 None => return,
             },
         }
@@ -152,6 +155,7 @@ async fn forward<I: Value, P: Protocol>(
     content: Content,
     server: &ServerHandle<P>,
     calls: &mut JoinSet<()>,
+    log_limit: &mut LogLimit,
 ) {
     let type_error = match content {
         Content::Call(call) => return forward_call(call, server, calls).await,
@@ -164,7 +168,8 @@ async fn forward<I: Value, P: Protocol>(
                 let target = server.reference().target().clone();
                 let sent = server.node().send_to(target, &info, &SendOptions::default()).await;
                 if let Err(error) = sent {
-                    tracing::debug!(?server, %error, "a message from an Erlang node was not sent");
+                    let text = "a message from an Erlang node was not sent";
+                    caught(|| tracing::debug!(?server, %error, "{text}"));
                 }
                 return;
             }
@@ -175,7 +180,10 @@ async fn forward<I: Value, P: Protocol>(
         Content::Broadcast { .. } => return,
     };
 
-    tracing::warn!(?server, error = %type_error, "a message from an Erlang node is of another type");
+    if log_limit.admit(&type_error.to_string()) {
+        let text = "a message from an Erlang node is of another type";
+        caught(|| tracing::warn!(?server, error = %type_error, "{text}"));
+    }
 }
 
 async fn forward_call<P: Protocol>(call: Call, server: &ServerHandle<P>, calls: &mut JoinSet<()>) {
@@ -197,7 +205,7 @@ async fn forward_call<P: Protocol>(call: Call, server: &ServerHandle<P>, calls: 
         match pending.answer().await {
             Ok(reply) => {
                 if let Err(error) = call.reply(&reply).await {
-                    tracing::warn!(%error, "a reply to an Erlang node was not sent");
+                    caught(|| tracing::warn!(%error, "a reply to an Erlang node was not sent"));
                 }
             }
             Err(error) => refuse(call, failure_term(&error)).await,
@@ -207,7 +215,7 @@ async fn forward_call<P: Protocol>(call: Call, server: &ServerHandle<P>, calls: 
 
 async fn refuse(call: Call, reason: Term) {
     // The reason may hold data of the application.
-    tracing::debug!("a call from an Erlang node is refused");
+    caught(|| tracing::debug!("a call from an Erlang node is refused"));
     // An error means that this node has stopped.
     let _ = call.reject(reason).await;
 }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::TryFutureExt;
 use partisan_proto::erlang::{self, NodeSpec, Outbox, SpecError};
 use partisan_proto::types::{Host, Instant, NodeName};
 use tokio::sync::{broadcast, mpsc};
@@ -14,6 +15,7 @@ use super::event_loop::{EventLoop, Input, Requests, State, accept, accept_shared
 use super::node::{Node, Running, View};
 use super::settings::Settings;
 use crate::io::{Machine, NodeRuntime, TaskKind, tls};
+use crate::types::panics::{catch, caught, log_panic};
 use crate::types::send_gate::SendGate;
 use crate::types::watch;
 
@@ -128,7 +130,8 @@ impl Node {
         let mut helpers = JoinSet::new();
         helpers.spawn(accept(inputs.clone()));
         if let Some(tls) = &tls {
-            helpers.spawn(tls::renew(Arc::clone(tls), |text| tracing::warn!("{text}")));
+            helpers
+                .spawn(tls::renew(Arc::clone(tls), |text| _ = caught(|| tracing::warn!("{text}"))));
         }
 
         let driver = Driver { machine: machine.clone(), inputs, tls };
@@ -136,7 +139,10 @@ impl Node {
         let state = State::default();
         let event_loop =
             EventLoop { node, outbox, settings, driver, requests, started, view, events, state };
-        let task = machine.task(TaskKind::Node, event_loop.run(helpers, receiver));
+        let task = catch(event_loop.run(helpers, receiver)).unwrap_or_else(|panic| {
+            log_panic("the event loop of the Erlang node, which has stopped,", &panic);
+        });
+        let task = machine.task(TaskKind::Node, task);
         machine.on_start(tokio::spawn(task).abort_handle());
         Ok(Self(Arc::new(running)))
     }

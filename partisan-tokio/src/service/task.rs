@@ -13,6 +13,7 @@ use super::plan::Plan;
 use super::reload::reload;
 use super::service_manager::ServiceManager;
 use super::signals::{SignalAction, Signals};
+use crate::types::panics::caught;
 
 /// Runs from the start of a service until its node has stopped.
 pub(super) struct Task {
@@ -64,7 +65,7 @@ impl Task {
         // The service has replaced the default signal handler, which would have terminated the
         // process. Exit here, so that an application that hangs during startup does not survive.
         if is_signaled == Some(true) && !work.has_begun.is_cancelled() {
-            host.operator.tell("the application has not finished starting; exiting");
+            caught(|| host.operator.tell("the application has not finished starting; exiting"));
             std::process::exit(1);
         }
     }
@@ -107,7 +108,7 @@ async fn stop_node(host: &Host) {
     if !host.is_retiring.load(Ordering::Relaxed) {
         host.node.shutdown().await;
     } else if let Err(error) = host.node.retire().await {
-        host.operator
-            .tell(&format!("! the node has not left: {error}; `remove` it on another node"));
+        let text = format!("! the node has not left: {error}; `remove` it on another node");
+        caught(|| host.operator.tell(&text));
     }
 }

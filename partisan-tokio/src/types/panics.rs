@@ -4,17 +4,20 @@
 //! So each report of a failure that the node survives is logged inside [`caught`].
 
 use std::any::Any;
+use std::future::poll_fn;
 use std::ops::{Deref, DerefMut};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use futures_util::FutureExt;
 use futures_util::future::CatchUnwind;
 pub(crate) use partisan_proto::driver::host::{caught, panic_text};
+use tracing::Span;
 
 /// The payload of a panic.
 pub(crate) type Panic = Box<dyn Any + Send>;
 
 /// A value of the application. A panic in its `Drop` is only logged, wherever its last user is.
+#[derive(Debug)]
 pub(crate) struct Contained<T> {
     /// `None` only during the drop.
     value: Option<T>,
@@ -48,6 +51,24 @@ impl<T> Drop for Contained<T> {
     fn drop(&mut self) {
         drop_contained(self.name, self.value.take());
     }
+}
+
+/// Runs a task in a span, as `Instrument` does. That one enters and leaves the span while a panic
+/// unwinds, so a subscriber that panics there too would abort the program, or leak the task.
+pub(crate) fn in_span<F: Future + Unpin>(
+    span: Span,
+    mut task: F,
+) -> impl Future<Output = F::Output> {
+    let span = Contained::new("a span", span);
+    poll_fn(move |cx| {
+        let polled = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| task.poll_unpin(cx))));
+        polled.unwrap_or_else(|panic| resume_unwind(panic))
+    })
+}
+
+/// Like [`in_span`], in the current span.
+pub(crate) fn in_current_span<F: Future>(task: F) -> impl Future<Output = F::Output> {
+    in_span(Span::current(), Box::pin(task))
 }
 
 /// Drops a value that may run code of the application, and logs a panic.

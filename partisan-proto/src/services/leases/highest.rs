@@ -7,7 +7,9 @@ use super::peers::Peers;
 use super::quorum::is_majority;
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
-use crate::types::{Duration, Instant, NodeId, ProcessId, write_whole};
+use crate::types::{
+    CallError, Duration, Failure, Instant, NodeId, ProcessId, read_whole, write_whole,
+};
 
 /// A voter persists a token this far above its highest, so that few requests have to wait for the disk.
 const RESERVE: u64 = 256;
@@ -165,7 +167,7 @@ impl HighestToken {
                     store.stored = stored;
                     store.failure = None;
                 }
-                Err(error) => store.failure = Some((error.to_string(), now + STORE_RETRY_DELAY)),
+                Err(error) => store.failure = Some((describe(error), now + STORE_RETRY_DELAY)),
             }
         }
     }
@@ -185,4 +187,13 @@ fn is_ahead_of_clock(cx: &ActorContext<'_>, started: Instant, token: u64) -> boo
 /// The time of day at which the node of a lease server started, as a fencing token.
 fn initial_token(server: ProcessId) -> u64 {
     server.birth.0.min(MAX_INITIAL_TOKEN)
+}
+
+/// The text that the store has thrown, or else that of the failed call.
+fn describe(error: &CallError) -> String {
+    let thrown = match error {
+        CallError::Failed(Failure::Thrown(bytes)) => read_whole(bytes.as_bytes()).ok(),
+        _ => None,
+    };
+    thrown.unwrap_or_else(|| error.to_string())
 }

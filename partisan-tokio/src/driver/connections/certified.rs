@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use partisan_proto::types::CloseReason;
 use partisan_proto::wire::{ControlMessage, Frame, RenewedCertificate};
-use tracing::Instrument;
 
 use super::serve::fail;
 use super::{Admit, Connection, Driver, Outgoing};
 use crate::io::tls::{Renewal, Session};
+use crate::types::panics::in_current_span;
 use crate::types::watch;
 
 /// Spawns a task that watches a connection's certificates until it closes, if this node has a
@@ -44,6 +44,6 @@ pub(super) fn watch(
         }
     };
 
-    tokio::spawn(task.in_current_span());
+    tokio::spawn(in_current_span(task));
     Some(sender)
 }

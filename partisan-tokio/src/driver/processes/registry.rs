@@ -15,7 +15,6 @@ use partisan_proto::{
 };
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
-use tracing::Instrument;
 
 use super::spawn::Task;
 use super::stopping::Stopping;
@@ -26,7 +25,7 @@ use crate::driver::messaging::mailboxes::name_error;
 use crate::io::{NodeActivity, TaskKind};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
-use crate::types::panics::drop_contained;
+use crate::types::panics::{drop_contained, in_span};
 
 /// A live process.
 pub(crate) struct ProcessEntry {
@@ -272,7 +271,7 @@ impl EventLoop {
             caught(|| drop(task));
             return;
         };
-        let task = task.instrument(self.driver.spans.of_process());
+        let task = in_span(self.driver.spans.of_process(), task);
         let task = self.driver.machine.task(TaskKind::Process(serial), task);
         entry.task = Some(self.processes.tasks.spawn(task));
     }

@@ -23,7 +23,7 @@ use crate::driver::calls::handled::KindId;
 use crate::driver::calls::record_error;
 use crate::driver::processes::{Sender, catch_panic, end_tasks};
 use crate::io::TaskKind;
-use crate::types::panics::caught;
+use crate::types::panics::{Contained, caught, in_span};
 use crate::types::sync::Mutex;
 
 /// The maximum number of idle workers. Any further worker exits after its job.
@@ -55,13 +55,13 @@ pub(crate) struct Runners {
     tasks: Mutex<JoinSet<()>>,
     /// The node's runtime and span, which may differ from the caller's.
     runtime: Handle,
-    span: AssertUnwindSafe<Span>,
+    span: AssertUnwindSafe<Contained<Span>>,
 }
 
 impl Runners {
     pub(super) fn new() -> Self {
         let runtime = Handle::current();
-        let span = AssertUnwindSafe(Span::current());
+        let span = AssertUnwindSafe(Contained::new("a span", Span::current()));
         Self { idle: Arc::default(), tasks: Mutex::default(), runtime, span }
     }
 
@@ -78,7 +78,7 @@ impl Runners {
             // Reap the workers that have exited.
             while tasks.try_join_next().is_some() {}
             let machine = job.driver.machine.clone();
-            let task = run_jobs(job, Arc::clone(&self.idle)).instrument(self.span.0.clone());
+            let task = in_span(self.span.clone(), Box::pin(run_jobs(job, Arc::clone(&self.idle))));
             let _entered = self.runtime.enter();
             tasks.spawn(machine.task(TaskKind::Node, task));
         }

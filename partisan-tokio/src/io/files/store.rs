@@ -121,7 +121,7 @@ pub(super) fn replace(file: &Path, disk: &Disk, bytes: &[u8]) -> io::Result<()> 
 fn explain_missing_directory(file: &Path, error: io::Error) -> io::Error {
     let is_missing = |directory: &&Path| matches!(directory.try_exists(), Ok(false));
     let Some(directory) = file.parent().filter(is_missing) else { return error };
-    let advice = "restore it, or restart the node";
+    let advice = "move it back, or restart the node";
     let text = format!("the state directory {} is missing; {advice}", directory.display());
     io::Error::new(error.kind(), text)
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,12 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::JoinHandle;
 use tokio::time::Sleep;
-use tracing::{Instrument, Span};
+use tracing::Span;
 
 use super::claim::Claim;
 use super::store::replace;
 use super::worker::{FileWorker, panicked};
-use crate::types::panics::{catch, caught};
+use crate::types::panics::{catch, caught, in_span};
 use crate::types::sync::Mutex;
 use crate::types::watch;
 
@@ -150,7 +151,7 @@ impl<F: Fn(String)> Writer<F> {
 
     /// Writes a version, and records the outcome. Returns whether it is stored.
     async fn try_store(&self, Version { number, bytes }: Version) -> bool {
-        let write = async { self.write(bytes).instrument(self.span.clone()).await };
+        let write = async { in_span(self.span.clone(), pin!(self.write(bytes))).await };
         let Err(error) = catch(write).await.unwrap_or_else(|panic| Err(panicked(&panic))) else {
             self.status.stored.store(number, Ordering::Relaxed);
             self.status.last_error.lock().take();

@@ -16,6 +16,8 @@
 //! the inbox's timer, a delayed frame, the watcher of a peer's certificate, the detection of a
 //! protocol, a lookup, the control socket, the reports to systemd and the watchdog.
 //!
+//! The tasks of an Erlang node catch the panics of their log lines, and are not tested here.
+//!
 //! `values` has the application's values: a function, a spawnable, an interposer, a process, a server,
 //! an event callback, a store, a discovery provider and a manager.
 #![cfg(target_os = "linux")]

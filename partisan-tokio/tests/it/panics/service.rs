@@ -43,6 +43,18 @@ async fn run_resumes_the_panic_even_if_no_line_can_be_logged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn run_resumes_the_panic_even_if_no_span_can_be_entered() {
+    in_own_process(async || {
+        let log = Log::install();
+        let (service, _peer) = service_and_peer(&SimulatedNetwork::new(1)).await;
+        let running = tokio::spawn(service.run());
+        log.fill_with_spans();
+        assert_resumes(running).await;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn run_with_resumes_the_panic_after_the_grace_of_the_work() {
     in_own_process(async || {
         let log = Log::panicking_at(PEER_IS_DOWN);

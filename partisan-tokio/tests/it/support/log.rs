@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
+use tracing_core::span::Current;
 
 use super::eventually;
 
@@ -23,6 +24,9 @@ struct State {
     /// The next line that contains this text causes a panic.
     trap: Option<&'static str>,
     is_full: bool,
+    logs_spans: bool,
+    /// The span of a node. Every task counts as being inside it.
+    node_span: Option<&'static Metadata<'static>>,
 }
 
 impl Log {
@@ -47,6 +51,17 @@ impl Log {
     /// Panics at every line from now on.
     pub fn fill(&self) {
         self.0.lock().unwrap().is_full = true;
+    }
+
+    /// Like [`Log::fill`], for a log that has a line for each entry into a span and each exit.
+    pub fn fill_with_spans(&self) {
+        self.0.lock().unwrap().logs_spans = true;
+        self.fill();
+    }
+
+    fn on_span(&self) {
+        let logs_spans = self.0.lock().unwrap().logs_spans;
+        assert!(!logs_spans, "{LOG_PANIC}");
     }
 
     pub fn has_panicked(&self) -> bool {
@@ -89,12 +104,24 @@ impl Subscriber for Log {
         state.lines.push(line);
     }
 
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
+    fn new_span(&self, span: &Attributes<'_>) -> Id {
+        self.0.lock().unwrap().node_span.get_or_insert(span.metadata());
         Id::from_u64(1)
+    }
+
+    fn current_span(&self) -> Current {
+        let node_span = self.0.lock().unwrap().node_span;
+        node_span.map_or_else(Current::none, |span| Current::new(Id::from_u64(1), span))
     }
 
     fn record(&self, _: &Id, _: &Record<'_>) {}
     fn record_follows_from(&self, _: &Id, _: &Id) {}
-    fn enter(&self, _: &Id) {}
-    fn exit(&self, _: &Id) {}
+
+    fn enter(&self, _: &Id) {
+        self.on_span();
+    }
+
+    fn exit(&self, _: &Id) {
+        self.on_span();
+    }
 }
