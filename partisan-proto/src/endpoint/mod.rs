@@ -319,9 +319,7 @@ impl Endpoint {
             catch: options.host.catch,
             suspends: options.clocks.as_ref().map(|clocks| Clocks::new(clocks.read(), now)),
             clocks: options.clocks,
-            host: ProcessHost::new(now, &node, options.host)
-                .with_time_of_day(time_of_day)
-                .with_split_steps(),
+            host: ProcessHost::new(now, &node, options.host).with_time_of_day(time_of_day),
             node,
             out,
             feedback: VecDeque::new(),

@@ -1,7 +1,6 @@
 //! Tests of endpoints on an in-memory network.
 
 mod encryption;
-mod held_inputs;
 mod keyed;
 mod leases;
 mod limited_link;

@@ -154,9 +154,6 @@ impl ProcessHost {
         runner.set_names(self.node_names.clone());
         runner.set_mailbox_limit(limit);
         runner.share_status(&self.status);
-        if self.splits_steps {
-            runner.allow_split_steps(&self.status);
-        }
 
         let label = runner.label();
         let entry = Process { runner, label, state, is_ready: false, deadline: None };

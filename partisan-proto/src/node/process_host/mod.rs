@@ -91,8 +91,6 @@ pub struct ProcessHost {
     rtt: RttEstimator,
     node_names: NodeNames,
     status: HostStatus,
-    /// Whether behaviors split their steps at each reply.
-    splits_steps: bool,
     last_serial: u64,
     processes: OrderedMap<Serial, Process>,
     mailboxes: Mailboxes,
@@ -258,7 +256,6 @@ impl ProcessHost {
             rtt: node.rtt_estimator(),
             node_names: node.names(),
             status: HostStatus::new(node.supervisor_seed(), drops_late),
-            splits_steps: false,
             last_serial: Serial::NODE.0,
             processes: OrderedMap::new(),
             mailboxes: Mailboxes::new(now, node, &options),
@@ -404,8 +401,6 @@ impl ProcessHost {
         if matches!(entry.state, State::Starting) {
             entry.state = State::Running;
             self.step(now, process, Runner::start);
-        } else if entry.is_running() && entry.has_split_step() {
-            self.step(now, process, Runner::continue_step);
         } else if entry.is_running()
             && let Some(input) = self.mailboxes.take_for(&entry.runner)
         {
@@ -517,12 +512,6 @@ impl ProcessHost {
         Self { time_of_day, ..self }
     }
 
-    /// Lets behaviors split their steps at each reply, so that the reply does not wait for the held
-    /// inputs behind it. [`ProcessHost::peek`] does not show the later parts of a step.
-    pub(crate) fn with_split_steps(self) -> Self {
-        Self { splits_steps: true, ..self }
-    }
-
     /// The host's cumulative counters.
     #[must_use]
     pub const fn counters(&self) -> HostCounters {
@@ -573,7 +562,6 @@ impl ProcessHost {
         };
         entry.is_ready = match entry.state {
             State::Starting => true,
-            State::Running if entry.has_split_step() => true,
             State::Running => {
                 let mailbox = self.mailboxes.all.get_mut(Key::Process(process));
                 mailbox.is_some_and(|mailbox| mailbox.has_input_for(&entry.runner))
@@ -597,10 +585,6 @@ impl ProcessHost {
 impl Process {
     const fn is_running(&self) -> bool {
         matches!(self.state, State::Running)
-    }
-
-    fn has_split_step(&self) -> bool {
-        self.runner.is_step_split() && !self.runner.output().is_ending()
     }
 
     const fn is_attached(&self) -> bool {

@@ -178,22 +178,17 @@ impl<A: Actor + ?Sized> Runner<A> {
     }
 
     /// Lets a behavior split its step at each reply, so that the reply does not wait for the held
-    /// inputs behind it. While [`Runner::is_step_split`] is true, the driver's next step must then
-    /// be [`Runner::continue_step`], even if the output is congested.
+    /// inputs behind it, and lets its handlers yield although they have queued an action. An actor of
+    /// the application that wraps a behavior does neither, because it may not pass on the calls below.
+    ///
+    /// The driver must call [`Runner::resume`]. While [`Runner::is_step_split`] is true, its next step
+    /// must be [`Runner::continue_step`], even if the output is congested.
     #[doc(hidden)]
-    pub fn allow_split_steps(&mut self, status: &HostStatus) {
+    pub fn cooperate(&mut self, status: &HostStatus) {
         if caught(|| self.actor.can_split_steps()) == Some(true) {
-            self.schedule.can_split = true;
+            self.schedule.is_cooperative = true;
             self.status.get_or_insert_with(|| status.clone());
         }
-    }
-
-    /// Lets an async handler yield although it has queued an action. The driver must call
-    /// [`Runner::resume`], and have called [`Runner::allow_split_steps`].
-    #[doc(hidden)]
-    pub const fn allow_yields(&mut self) {
-        // An actor of the application that wraps a behavior may not pass on a resume.
-        self.schedule.can_yield = self.schedule.can_split;
     }
 
     /// Whether the actor waits for [`Runner::continue_step`].
@@ -348,7 +343,8 @@ impl<A: Actor + ?Sized> Runner<A> {
         });
     }
 
-    /// Lets the actor go on with the step that it has split.
+    /// Lets the actor go on with the step that it has split. The effects of its earlier parts may still
+    /// be in the list.
     #[doc(hidden)]
     pub fn continue_step(&mut self, step: Step<'_>) {
         // The output is not told of a new step, because its limit applies only between whole steps.
@@ -394,12 +390,7 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// handler](Actor::running_handler). It exits once its output has drained. A second call stops
     /// it without waiting for that handler.
     pub fn shut_down(&mut self, step: Step<'_>, task: &mut Context<'_>) {
-        let Step { now, serials, effects, mut mailboxes, catch } = step;
-        self.schedule.can_split = false;
-        if self.is_step_split() {
-            let mailboxes = mailboxes.as_mut().map(|it| it as &mut dyn FnMut(Offer) -> bool);
-            self.continue_step(Step { now, serials, effects, mailboxes, catch });
-        }
+        let Step { now, serials, effects, mailboxes, catch } = step;
         if self.is_waiting {
             let mailboxes = mailboxes.map(|it| it as &mut dyn FnMut(Offer) -> bool);
             self.resume(Step { now, serials, effects, mailboxes, catch }, task);
@@ -448,7 +439,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         cx.mailbox_limit = self.mailbox_limit;
         cx.early_mail = self.early_mail.as_deref();
         cx.is_congested = self.output.is_congested();
-        cx.schedule = Schedule { copies: 0, ..self.schedule };
+        cx.schedule = Schedule { copies: 0, scanned: cx.mark() as u32, ..self.schedule };
         cx.rtt = self.rtt.as_ref();
         cx.names = &self.names;
         cx.status = &self.status;

@@ -1,31 +1,35 @@
 //! How an actor's work is divided into steps.
 
+use core::mem;
+
 use super::{ActorContext, Effect};
 use crate::interface::ProcessAct;
 
 /// What the driver allows an actor, and what the current step has asked of the driver.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Schedule {
-    /// Whether the driver calls [`Actor::continue_step`](super::Actor::continue_step).
-    pub(crate) can_split: bool,
-    /// Whether the actor waits for that call.
+    /// Whether the driver continues a step that is split, and resumes a handler that yields.
+    pub(crate) is_cooperative: bool,
+    /// Whether the actor waits for [`Actor::continue_step`](super::Actor::continue_step).
     pub(crate) is_split: bool,
-    /// Whether the driver resumes every handler that yields.
-    pub(crate) can_yield: bool,
+    /// How many effects are known to hold no reply of this part of the step.
+    pub(crate) scanned: u32,
     /// How many copies the step has offered to mailboxes.
     pub(crate) copies: u32,
 }
 
 impl ActorContext<'_> {
-    /// Splits the step if it has replied since `mark`, and if the driver allows that. The driver then
+    /// Splits the step if it has replied, and if the driver allows that. The driver then
     /// performs the effects so far, and continues the step. Returns whether the actor must return now.
     ///
     /// No step is split at a shutdown, because a kill between its parts would prevent `terminate`.
     #[inline]
-    pub(crate) fn split_after_reply(&mut self, mark: usize) -> bool {
+    pub(crate) fn split_after_reply(&mut self) -> bool {
+        let end = self.mark();
+        let start = end.min(mem::replace(&mut self.schedule.scanned, end as u32) as usize);
         let is_reply = |effect: &Effect| matches!(effect, Effect::Act(ProcessAct::Reply { .. }));
-        let is_split = self.schedule.can_split
-            && self.effects_since(mark).iter().any(is_reply)
+        let is_split = self.schedule.is_cooperative
+            && self.effects_since(start).iter().any(is_reply)
             && !self.is_node_stopping();
         self.schedule.is_split |= is_split;
         is_split

@@ -181,7 +181,6 @@ impl KeyedProcess {
     /// and if no reply would wait for it.
     #[inline]
     fn take_due_inputs(&mut self, cx: &mut ActorContext<'_>) {
-        let mut mark = 0;
         while self.try_admit_input(cx) {
             let is_checked = self.kind.options.clocks.read().is_some_and(|reading| {
                 let tenure = &self.activity().tenure;
@@ -193,10 +192,9 @@ impl KeyedProcess {
             if !is_checked {
                 return self.check_within(cx, Duration::ZERO);
             }
-            if cx.split_after_reply(mark) {
+            if cx.split_after_reply() {
                 return;
             }
-            mark = cx.mark();
             self.begin_due_input(cx);
         }
     }

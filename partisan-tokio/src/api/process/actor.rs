@@ -23,6 +23,7 @@ use partisan_proto::processes::keyed::KeyedError;
 use partisan_proto::processes::leases::LEASE_SERVER;
 use partisan_proto::processes::{self, Actor, Effect};
 use partisan_proto::{ExitReason, Instant, ProcessId, ProcessName};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Sleep;
 
@@ -206,8 +207,7 @@ pub(crate) fn actor_task(
     runner.set_rtt_estimator(driver.rtt.clone());
     runner.set_names(driver.node_names.clone());
     runner.share_status(&driver.host_status);
-    runner.allow_split_steps(&driver.host_status);
-    runner.allow_yields();
+    runner.cooperate(&driver.host_status);
     runner.set_mailbox_limit(process.state().mailbox.limit());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
@@ -275,7 +275,7 @@ impl ActorTask {
                 return Poll::Ready(Some(ExitReason::Shutdown));
             }
             // Either the actor has exited (`Some`), or it must move to the event loop (`None`).
-            if self.end.is_some() || self.needs_loop {
+            if self.end.is_some() || (self.needs_loop && self.can_visit_loop()) {
                 return Poll::Ready(self.end.take().map(|reason| *reason));
             }
             // An exiting actor handles no more input. It only waits for its pending effects.
@@ -289,19 +289,25 @@ impl ActorTask {
         }
     }
 
+    /// On one thread, a visit between the parts of a step would let a stop begin, whose deadline
+    /// could pass before `terminate`. No reply could travel before the step is over anyway.
+    fn can_visit_loop(&self) -> bool {
+        !self.runner.is_step_split() || Handle::current().metrics().num_workers() > 1
+    }
+
     /// Runs the next step. Returns `false` if no more input can arrive.
     #[inline]
     fn poll_step(&mut self, task: &mut Context<'_>, turn: &mut Turn) -> Poll<bool> {
+        if self.runner.is_step_split() {
+            self.continue_step(turn);
+            return Poll::Ready(true);
+        }
+
         if self.must_shut_down() {
             // Wait for coop budget first. Without it, tokio's channels would look empty to the
             // actor's final step.
             drop(ready!(tokio::task::coop::poll_proceed(task)));
             self.step(|runner, step| runner.shut_down(step, task));
-            return Poll::Ready(true);
-        }
-
-        if self.runner.is_step_split() {
-            self.continue_step(turn);
             return Poll::Ready(true);
         }
 

@@ -128,7 +128,7 @@ impl<S: AsyncServer> AsyncEngine<S> {
                 // An action has unblocked the handler.
                 Poll::Pending if has_acted && shared.wake_flag().is_woken() => {}
                 // This driver may never resume a handler that yields.
-                Poll::Pending if has_acted && !cx.schedule.can_yield => {}
+                Poll::Pending if has_acted && !cx.schedule.is_cooperative => {}
                 Poll::Pending if has_yielded && yields < MAX_YIELDS => yields += 1,
                 Poll::Pending => {
                     if has_yielded {

@@ -90,13 +90,11 @@ impl<E: Engine> Behaviour<E> {
 
     pub(super) fn drain_held(&mut self, cx: &mut ActorContext<'_>) {
         let mut budget = if cx.is_congested { 0 } else { MAX_BATCH };
-        let mut mark = 0;
         while !self.is_paced && self.has_due_input() && !cx.is_finishing() {
             // A kill between the parts of a step would keep a held exit signal from running `terminate`.
-            if !self.holds_parent_exit && cx.split_after_reply(mark) {
+            if !self.holds_parent_exit && cx.split_after_reply() {
                 return;
             }
-            mark = cx.mark();
 
             // Inputs beyond `max_held` stand in for the mailbox, so backpressure applies to them.
             if self.statistics.held > self.max_held as u64 {

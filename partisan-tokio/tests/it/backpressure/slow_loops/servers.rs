@@ -14,14 +14,16 @@ use futures_util::future::{BoxFuture, try_join_all};
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
 use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::{
-    ExitReason, Keyed, KeyedOptions, Node, ProcessId, RequestHandle, ServerHandle, StartOptions,
+    DriverConfig, ExitReason, Keyed, KeyedOptions, Node, ProcessId, RequestHandle, ServerHandle,
+    SimulatedNetwork, StartOptions,
 };
 use serde::{Deserialize, Serialize};
 use tokio::task::coop::unconstrained;
 use tokio::task::yield_now;
+use tokio::time::Instant;
 
 use super::{ITEMS, Runs, compute_for};
-use crate::support::{me, pass, simulated_pair, soon, start_simulated};
+use crate::support::{in_network, me, pass, settings, simulated_pair, soon, start_simulated};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const NAP: Duration = Duration::from_millis(50);
@@ -139,6 +141,11 @@ async fn wake_itself() {
     .await;
 }
 
+async fn start_with_default_grace() -> Node {
+    let settings = settings("a@one").driver(DriverConfig::default());
+    Node::start(in_network(&SimulatedNetwork::new(1), settings)).await.unwrap()
+}
+
 async fn start_worker(node: &Node) -> (ServerHandle<Worker>, Arc<Shared>) {
     let audit = Worker { shared: Arc::default(), audit: None };
     let audit = Some(node.start_async_server(audit).await.unwrap());
@@ -227,14 +234,16 @@ async fn a_server_whose_handlers_yield_terminates_despite_a_long_backlog() {
         (Job::Nap, Job::ComputeThenCast),
         (Job::Nap, Job::CastThenCompute),
     ] {
-        let node = start_simulated("a@one").await;
+        let node = start_with_default_grace().await;
         let (worker, shared) = start_worker(&node).await;
         worker.cast(&first).await;
         for _ in 0..15_000 {
             worker.cast(&job).await;
         }
         pass(Duration::from_secs(2)).await;
+        let began = Instant::now();
         node.shutdown().await;
+        assert!(began.elapsed() < DriverConfig::default().process_grace);
         assert!(shared.has_terminated.load(Ordering::Relaxed), "{first:?}, then {job:?}");
     }
 }
@@ -255,20 +264,31 @@ async fn hold_calls(
 
 #[tokio::test(start_paused = true)]
 async fn a_server_terminates_after_held_inputs_that_outlast_the_grace_period() {
+    const JOBS: usize = 400;
     // The shutdown is requested before or after the server has begun with the held inputs.
-    for delay in [NAP / 2, 2 * NAP] {
-        for call in [None, Some(Job::ComputeForLong), Some(Job::MonitorAndComputeForLong)] {
-            let node = start_simulated("a@one").await;
-            let (worker, shared) = start_worker(&node).await;
-            let _calls =
-                hold_calls(&worker, call.unwrap_or(Job::Nothing), call.map_or(0, |_| 400)).await;
-            for _ in 0..call.map_or(400, |_| 0) {
-                worker.cast(&Job::ComputeForLong).await;
+    for (delay, call) in [
+        (NAP / 2, None),
+        (2 * NAP, None),
+        (NAP / 2, Some(Job::ComputeForLong)),
+        (2 * NAP, Some(Job::ComputeForLong)),
+        (2 * NAP, Some(Job::MonitorAndComputeForLong)),
+    ] {
+        let node = start_with_default_grace().await;
+        let (worker, shared) = start_worker(&node).await;
+        let began = Instant::now();
+        let _calls = match call {
+            Some(job) => hold_calls(&worker, job, JOBS).await,
+            None => {
+                for job in [Job::Nap].iter().chain(&[Job::ComputeForLong; JOBS]) {
+                    worker.cast(job).await;
+                }
+                Vec::new()
             }
-            pass(delay).await;
-            node.shutdown().await;
-            assert!(shared.has_terminated.load(Ordering::Relaxed), "{call:?} after {delay:?}");
-        }
+        };
+        pass(delay).await;
+        node.shutdown().await;
+        assert!(began.elapsed() > DriverConfig::default().process_grace);
+        assert!(shared.has_terminated.load(Ordering::Relaxed), "{call:?} after {delay:?}");
     }
 }
 
