@@ -16,6 +16,7 @@ use super::event_loop::{Handled, Input};
 use crate::io::Machine;
 use crate::io::network::stream::Stream;
 use crate::io::tls::{Tls, close_reason};
+use crate::types::panics::caught;
 
 /// The read size and the approximate write batch size, in bytes.
 const CHUNK: usize = 64 << 10;
@@ -173,7 +174,8 @@ async fn run(
             }
         }
         Err(error) => {
-            tracing::warn!(%error, "a connection of the Erlang cluster could not be encrypted");
+            let text = "a connection of the Erlang cluster could not be encrypted";
+            caught(|| tracing::warn!(%error, "{text}"));
             let _ = driver.inputs.send(Input::Closed(id, close_reason(&error))).await;
         }
     }
@@ -204,10 +206,9 @@ async fn read(
         if let Event::Skipped { length, .. } = event
             && length.to_be_bytes().starts_with(&TLS_HANDSHAKE)
         {
-            tracing::warn!(
-                "a peer begins TLS, and this node does not encrypt; set `Settings::tls`, or `tls` to \
-                 `false` on the Erlang nodes"
-            );
+            let text = "a peer begins TLS, and this node does not encrypt; set `Settings::tls`, or \
+                        `tls` to `false` on the Erlang nodes";
+            caught(|| tracing::warn!("{text}"));
         }
 
         let (done, handled) = oneshot::channel();

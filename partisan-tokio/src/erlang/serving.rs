@@ -138,7 +138,9 @@ async fn serve<I: Value, P: Protocol>(
             Some(_) = calls.join_next() => {}
             reason = ended => break reason,
             received = mailbox.recv() => match received {
-                Some(received) => forward::<I, P>(received.content, &server, &mut calls, &mut log_limit).await,
+                Some(received) => {
+                    forward::<I, P>(received.content, &server, &mut calls, &mut log_limit).await;
+                }
                 None => return,
             },
         }

@@ -4,9 +4,10 @@
 //! So each report of a failure that the node survives is logged inside [`caught`].
 
 use std::any::Any;
-use std::future::poll_fn;
 use std::ops::{Deref, DerefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
 use futures_util::future::CatchUnwind;
@@ -22,6 +23,13 @@ pub(crate) struct Contained<T> {
     /// `None` only during the drop.
     value: Option<T>,
     name: &'static str,
+}
+
+/// See [`in_span`].
+pub(crate) struct InSpan<F> {
+    /// `None` only during the drop.
+    task: Option<F>,
+    span: Contained<Span>,
 }
 
 impl<T> Contained<T> {
@@ -53,17 +61,31 @@ impl<T> Drop for Contained<T> {
     }
 }
 
-/// Runs a task in a span, as `Instrument` does. That one enters and leaves the span while a panic
-/// unwinds, so a subscriber that panics there too would abort the program, or leak the task.
-pub(crate) fn in_span<F: Future + Unpin>(
-    span: Span,
-    mut task: F,
-) -> impl Future<Output = F::Output> {
-    let span = Contained::new("a span", span);
-    poll_fn(move |cx| {
+impl<F: Future + Unpin> Future for InSpan<F> {
+    type Output = F::Output;
+
+    #[inline]
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let Self { task, span } = self.get_mut();
+        let task = task.as_mut().expect("only `drop` takes the task");
         let polled = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| task.poll_unpin(cx))));
         polled.unwrap_or_else(|panic| resume_unwind(panic))
-    })
+    }
+}
+
+impl<F> Drop for InSpan<F> {
+    fn drop(&mut self) {
+        let entered = caught(|| self.span.enter());
+        let dropped = catch_unwind(AssertUnwindSafe(|| drop(self.task.take())));
+        caught(|| drop(entered));
+        dropped.unwrap_or_else(|panic| resume_unwind(panic));
+    }
+}
+
+/// Runs a task in a span, as `Instrument` does. That one enters and leaves the span while a panic
+/// unwinds, so a subscriber that panics there too would abort the program, or leak the task.
+pub(crate) const fn in_span<F: Future + Unpin>(span: Span, task: F) -> InSpan<F> {
+    InSpan { task: Some(task), span: Contained::new("a span", span) }
 }
 
 /// Like [`in_span`], in the current span.

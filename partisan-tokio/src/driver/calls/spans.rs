@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,11 +13,12 @@ use partisan_proto::driver::call::{HandlerObserver, ServerKind};
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{RequestId, Serial, TraceParent};
 use tracing::field::Empty;
-use tracing::{Instrument, Metadata, Span, debug_span, info_span};
+use tracing::{Metadata, Span, debug_span, info_span};
 
 use super::handled::{KindId, Timing};
 use crate::driver::Driver;
 use crate::driver::messaging::mailbox::MailboxQueue;
+use crate::types::panics::in_span;
 use crate::types::sync::Mutex;
 
 /// The `tracing` target of the spans.
@@ -214,7 +216,7 @@ impl ClientSpan {
         error_of: Option<ErrorOf<R>>,
     ) -> impl Future<Output = Result<R, E>> {
         Box::pin(async move {
-            let outcome = call.instrument(self.span.clone()).await;
+            let outcome = in_span(self.span.clone(), pin!(call)).await;
             self.has_ended = true;
             match outcome.as_ref().map(|reply| error_of?(reply)) {
                 Ok(None) => {}

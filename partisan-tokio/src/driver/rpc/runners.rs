@@ -5,6 +5,7 @@
 
 use std::mem;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use partisan_proto::{ExitReason, ProcessName};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
-use tracing::{Instrument, Span};
+use tracing::Span;
 
 use super::functions::Function;
 use crate::driver::Driver;
@@ -135,19 +136,19 @@ impl Job {
                 span = driver.spans.of_handler(|| (name.as_str(), None), trace);
                 span.record("rpc.method", name.as_str());
             }
-            async move { function(payload).await }.instrument(span.clone()).await
+            in_span(span.clone(), pin!(async move { function(payload).await })).await
         });
         let result = REQUEST.scope(reply_to, running).await;
 
         if let Some(timing) = timing {
             driver.handled.end(timing, driver.clock());
         }
-        match &result {
+        caught(|| match &result {
             Ok(Ok(_)) => {}
             Ok(Err(failure)) => record_error(&span, "error", failure),
             Err(text) => record_error(&span, "panic", text),
-        }
-        drop(span);
+        });
+        caught(|| drop(span));
 
         let result = result.unwrap_or_else(|text| {
             caught(|| tracing::error!(function = %name, panic = text, "a function panicked"));

@@ -39,7 +39,10 @@ fn arm(node: &Node, name: &str) {
     node.register_function_bytes(&format!("raw-{name}"), raw).unwrap();
 
     let bomb = Arc::new(Bomb);
-    let spawnable = move |_: Process, (): ()| std::future::ready(drop(Arc::clone(&bomb)));
+    let spawnable = move |_: Process, (): ()| {
+        let _bomb = &bomb;
+        std::future::ready(())
+    };
     node.register_spawnable(name, spawnable).unwrap();
     interpose_owning(node, name, Bomb);
 }

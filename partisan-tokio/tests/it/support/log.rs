@@ -105,7 +105,7 @@ impl Subscriber for Log {
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
-        self.0.lock().unwrap().node_span.get_or_insert(span.metadata());
+        self.0.lock().unwrap().node_span.get_or_insert_with(|| span.metadata());
         Id::from_u64(1)
     }
 
