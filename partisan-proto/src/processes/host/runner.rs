@@ -348,7 +348,6 @@ impl<A: Actor + ?Sized> Runner<A> {
     #[doc(hidden)]
     pub fn continue_step(&mut self, step: Step<'_>) {
         // The output is not told of a new step, because its limit applies only between whole steps.
-        self.schedule.is_split = false;
         self.run(step, |actor, cx| actor.continue_step(cx));
     }
 
@@ -439,7 +438,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         cx.mailbox_limit = self.mailbox_limit;
         cx.early_mail = self.early_mail.as_deref();
         cx.is_congested = self.output.is_congested();
-        cx.schedule = Schedule { copies: 0, scanned: cx.mark() as u32, ..self.schedule };
+        cx.schedule = self.schedule.begin(cx.mark());
         cx.rtt = self.rtt.as_ref();
         cx.names = &self.names;
         cx.status = &self.status;

@@ -78,8 +78,8 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         false
     }
 
-    /// Goes on with the held inputs, after the driver has performed the effects of a step that was
-    /// split at a reply.
+    /// Goes on with the held inputs, after a step was split at a reply. The driver may have performed
+    /// its effects so far.
     #[doc(hidden)]
     fn continue_step(&mut self, cx: &mut ActorContext<'_>) {
         _ = cx;

@@ -14,13 +14,29 @@ pub(crate) struct Schedule {
     pub(crate) is_split: bool,
     /// How many effects are known to hold no reply of this part of the step.
     pub(crate) scanned: u32,
+    /// How many held inputs beyond its limit a behavior has handled, in all parts of the step.
+    pub(crate) batch: u16,
     /// How many copies the step has offered to mailboxes.
     pub(crate) copies: u32,
 }
 
+impl Schedule {
+    /// Begins a step, or the next part of a split one, with this many effects not yet performed.
+    #[inline]
+    pub(crate) const fn begin(self, effects: usize) -> Self {
+        Self {
+            is_cooperative: self.is_cooperative,
+            is_split: false,
+            scanned: effects as u32,
+            batch: if self.is_split { self.batch } else { 0 },
+            copies: 0,
+        }
+    }
+}
+
 impl ActorContext<'_> {
     /// Splits the step if it has replied, and if the driver allows that. The driver then
-    /// performs the effects so far, and continues the step. Returns whether the actor must return now.
+    /// may perform the effects so far, and continues the step. Returns whether the actor must return now.
     ///
     /// No step is split at a shutdown, because a kill between its parts would prevent `terminate`.
     #[inline]

@@ -259,7 +259,7 @@ impl ActorTask {
     fn poll(&mut self, task: &mut Context<'_>) -> Poll<Option<ExitReason>> {
         let mut turn = Turn::default();
         loop {
-            if !self.effects.is_empty() {
+            if !self.effects.is_empty() && !self.needs_loop {
                 self.perform_here();
             }
             // Mark the handler as finished only after its reply has been sent. Otherwise a stopping

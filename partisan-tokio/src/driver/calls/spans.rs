@@ -18,7 +18,7 @@ use tracing::{Metadata, Span, debug_span, info_span};
 use super::handled::{KindId, Timing};
 use crate::driver::Driver;
 use crate::driver::messaging::mailbox::MailboxQueue;
-use crate::types::panics::in_span;
+use crate::types::panics::{Contained, caught, in_span};
 use crate::types::sync::Mutex;
 
 /// The `tracing` target of the spans.
@@ -56,7 +56,7 @@ pub(crate) struct Spans {
 
 /// The caller's span of a call. Dropping it before the call completes records a cancellation.
 pub(crate) struct ClientSpan {
-    span: Span,
+    span: Contained<Span>,
     has_ended: bool,
 }
 
@@ -114,7 +114,8 @@ impl Spans {
         method: Option<&'static str>,
     ) -> Option<ClientSpan> {
         self.propagator.get()?;
-        Some(ClientSpan { span: self.new_client_span(names(), method), has_ended: false })
+        let span = Contained::new("a span", self.new_client_span(names(), method));
+        Some(ClientSpan { span, has_ended: false })
     }
 
     fn new_client_span(&self, (kind, key): (&str, Option<&str>), method: Option<&str>) -> Span {
@@ -231,7 +232,7 @@ impl ClientSpan {
 impl Drop for ClientSpan {
     fn drop(&mut self) {
         if !self.has_ended {
-            record_error(&self.span, "canceled", &"the caller stopped waiting");
+            caught(|| record_error(&self.span, "canceled", &"the caller stopped waiting"));
         }
     }
 }

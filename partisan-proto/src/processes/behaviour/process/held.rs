@@ -13,7 +13,7 @@ use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{Duration, Failure};
 
 /// How many of the inputs beyond `max_held` one step handles.
-const MAX_BATCH: usize = 256;
+const MAX_BATCH: u16 = 256;
 /// How often a behavior with such inputs checks whether its output is still congested.
 const CONGESTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -89,7 +89,6 @@ impl<E: Engine> Behaviour<E> {
     }
 
     pub(super) fn drain_held(&mut self, cx: &mut ActorContext<'_>) {
-        let mut budget = if cx.is_congested { 0 } else { MAX_BATCH };
         while !self.is_paced && self.has_due_input() && !cx.is_finishing() {
             // A kill between the parts of a step would keep a held exit signal from running `terminate`.
             if !self.holds_parent_exit && cx.split_after_reply() {
@@ -98,10 +97,10 @@ impl<E: Engine> Behaviour<E> {
 
             // Inputs beyond `max_held` stand in for the mailbox, so backpressure applies to them.
             if self.statistics.held > self.max_held as u64 {
-                if budget == 0 || self.has_drain_timer {
+                if cx.is_congested || cx.schedule.batch == MAX_BATCH || self.has_drain_timer {
                     return self.set_drain_timer(cx);
                 }
-                budget -= 1;
+                cx.schedule.batch += 1;
             }
             self.take_due_input(cx);
         }

@@ -309,6 +309,28 @@ async fn held_calls_whose_output_waits_for_a_slow_receiver_do_not_end_their_serv
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_resumed_server_handles_its_backlog_of_calls_in_batches_and_under_backpressure() {
+    const CALLS: usize = 3_000;
+    let node = start_simulated("a@one").await;
+    let (worker, _) = start_worker(&node).await;
+    let mut receiver = me(&node).await;
+
+    worker.suspend().await.unwrap();
+    let mut calls = vec![worker.send_request(&Job::MonitorAndComputeForLong, HOUR).await.unwrap()];
+    for _ in 0..CALLS {
+        calls.push(worker.send_request(&Job::SendMegabyte(receiver.id()), HOUR).await.unwrap());
+    }
+    worker.resume().await.unwrap();
+    pass(Duration::from_secs(1)).await;
+
+    let answered = calls.iter_mut().filter_map(RequestHandle::check).count();
+    assert!((1..=300).contains(&answered), "{answered} calls before the receiver has read");
+    for _ in 0..CALLS {
+        soon(receiver.receive()).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_forwarder_yields_during_a_burst_to_many_members() {
     const MEMBERS: usize = 1_024;
     const MESSAGES: usize = 200;
