@@ -14,6 +14,8 @@ use crate::types::{Duration, Instant, NodeId};
 
 /// Represents `None` in an atomic that holds a time in milliseconds.
 const NO_TIME: usize = usize::MAX;
+/// Race: a search may not yet see a step that begins at the same moment, but the next one does.
+const SEARCHES_PER_STEP: u8 = 2;
 
 /// The validity period of a shard's lease. Its servers may run only within it.
 #[derive(Debug)]
@@ -25,8 +27,8 @@ pub(super) struct Tenure {
     is_trusted: AtomicBool,
     /// The [`Offset`] of the clocks at that renewal.
     offset: AtomicWide,
-    /// How many servers are within a step. It saves the shard from searching idle ones.
-    steps: AtomicUsize,
+    /// How many more times the shard searches for steps in progress. It saves searching idle servers.
+    searches: AtomicU8,
 }
 
 /// State shared between a server and its shard. Times are milliseconds since the [`Tenure`] began.
@@ -79,8 +81,8 @@ impl Tenure {
     pub(super) fn new(now: Instant) -> Self {
         let length = AtomicUsize::new(0);
         let offset = AtomicWide::zero();
-        let steps = AtomicUsize::new(0);
-        Self { began: now, length, is_trusted: AtomicBool::new(false), offset, steps }
+        let searches = AtomicU8::new(0);
+        Self { began: now, length, is_trusted: AtomicBool::new(false), offset, searches }
     }
 
     /// Publishes a renewal of the lease: see [`Tenure::trust`] and [`Tenure::extend`].
@@ -127,9 +129,9 @@ impl Tenure {
         self.is_trusted.load(Acquire) && offset.is_near(Offset(self.offset.load(Acquire)))
     }
 
-    /// Whether any server is within a step.
-    pub(super) fn has_steps(&self) -> bool {
-        self.steps.load(Relaxed) > 0
+    /// Whether a server has recently begun a step, so that the shard must search for it.
+    pub(super) fn take_search(&self) -> bool {
+        self.searches.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
     #[inline]
@@ -314,7 +316,10 @@ impl Activity {
     #[inline]
     pub(super) fn begin_step(&self, now: Instant) -> StepGuard<'_> {
         self.step_began.store(self.tenure.millis(now), Relaxed);
-        self.tenure.steps.fetch_add(1, Relaxed);
+        // Most steps only read this, because the servers of a shard share it across threads.
+        if self.tenure.searches.load(Relaxed) != SEARCHES_PER_STEP {
+            self.tenure.searches.store(SEARCHES_PER_STEP, Relaxed);
+        }
         StepGuard(self)
     }
 
@@ -349,7 +354,6 @@ impl Drop for StepGuard<'_> {
     #[inline]
     fn drop(&mut self) {
         self.0.step_began.store(NO_TIME, Relaxed);
-        self.0.tenure.steps.fetch_sub(1, Relaxed);
     }
 }
 

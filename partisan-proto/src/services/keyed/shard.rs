@@ -461,7 +461,7 @@ impl Shard {
     /// Schedules a check of each step that is in progress, because a server that blocks its thread
     /// cannot report itself. This shares the lease's timer, so an idle shard wakes no more often.
     fn watch_steps(&mut self) {
-        if !self.tenure.has_steps() {
+        if !self.tenure.take_search() {
             return;
         }
         for (serial, slot) in self.servers.iter() {
