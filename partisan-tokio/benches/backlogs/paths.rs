@@ -23,8 +23,8 @@ use crate::callgrind::start_counting;
 use crate::worker::{Await, Store, Worker};
 use crate::{ITEMS, on_item};
 
-type Outcome<T = ()> = Result<T, Box<dyn Error>>;
-type Run = fn(usize) -> LocalBoxFuture<'static, Outcome>;
+pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+pub(crate) type Run = fn(usize) -> LocalBoxFuture<'static, Outcome>;
 
 pub(crate) const PATHS: [(&str, Run); 14] = [
     ("call", |backlog| casts(backlog, Await::Call).boxed_local()),
@@ -48,7 +48,7 @@ pub(crate) const PATHS: [(&str, Run); 14] = [
 ];
 
 /// Longer than any path takes.
-const TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(600);
 
 async fn casts(backlog: usize, awaits: impl FnOnce(ServerRef<Store>) -> Await) -> Outcome {
     let node = start_node(1).await?;
@@ -211,7 +211,7 @@ async fn receive_match(backlog: usize) -> Outcome {
 }
 
 /// Starts a cluster that runs until the program ends, and returns its first node.
-async fn start_node(size: usize) -> Outcome<&'static Node> {
+pub(crate) async fn start_node(size: usize) -> Outcome<&'static Node> {
     let driver =
         DriverConfig { network: Some(SimulatedNetwork::new(1)), ..DriverConfig::default() };
     let cluster = Box::leak(Box::new(LocalCluster::builder(size).driver(driver).start().await?));
