@@ -78,7 +78,7 @@ impl Node {
         let has_room = |route: CallRoute| table.can_queue_follower(route, Share::Signals);
         // Only the queue of a session on demand applies backpressure.
         (parts.waiting.has_room(peer) || !self.routes.is_paused(peer))
-            && table.blocked_routes().filter(|route| route.peer == peer).all(has_room)
+            && table.blocked_routes_to(peer).all(has_room)
     }
 
     /// Whether a process is one of Partisan's built-in servers, or a helper of one. For drivers
@@ -124,25 +124,17 @@ impl OptionalComponents {
         connections: &mut Connections,
         change: &Change,
     ) {
-        self.apply_to_calls(cx, connections, |calls| {
-            match change {
-                Change::ProcessEnded { process, reason } => {
-                    return calls.on_process_ended(*process, reason);
-                }
-                Change::ParentSpared { process } => return calls.refuse_peers(*process),
-                Change::LaneClosed { connection, .. } => {
-                    calls.on_closed(|route| route.connection == *connection);
-                }
-                // When a session ends, there is no `LaneClosed` for each of its connections.
-                Change::PeerDown { instance, .. } => {
-                    calls.on_closed(|route| route.peer == instance.node);
-                }
-                // No lane has closed, but the queued calls must be checked again.
-                Change::Partitioned => {}
-                _ => return,
+        self.apply_to_calls(cx, connections, |calls| match change {
+            Change::ProcessEnded { process, reason } => calls.on_process_ended(*process, reason),
+            Change::ParentSpared { process } => calls.refuse_peers(*process),
+            Change::LaneClosed { node, connection } => {
+                calls.on_closed_to(*node, |route| route.connection == *connection);
             }
-
-            calls.flush();
+            // When a session ends, there is no `LaneClosed` for each of its connections.
+            Change::PeerDown { instance, .. } => calls.on_closed_to(instance.node, |_| true),
+            // No lane has closed, but the queued calls must be checked again.
+            Change::Partitioned => calls.flush(),
+            _ => {}
         });
     }
 
@@ -184,8 +176,9 @@ impl OptionalComponents {
 
         let Self { processes, calls, .. } = self;
         operation(&mut Calls(Step { cx, connections, processes, calls }));
-        if calls.table.take_needs_flush() {
-            Calls(Step { cx, connections, processes, calls }).flush();
+        while let Some(routes) = calls.table.take_flush_requests() {
+            let mut calls = Calls(Step { cx, connections, processes, calls });
+            routes.into_iter().for_each(|route| calls.flush_route(route));
         }
         // The frames that the calls have just sent are in order, so `keep_order` can skip them.
         calls.ordered = cx.actions.len();

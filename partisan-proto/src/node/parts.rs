@@ -143,7 +143,7 @@ impl Parts<'_> {
         self.on_drained(cx, node);
         if self.optional.get().is_some() {
             self.transport.connections.set_flushing(true);
-            self.calls(cx, |calls| calls.flush());
+            self.calls(cx, |calls| calls.flush_route(CallRoute { peer: node, connection }));
             self.transport.connections.set_flushing(false);
         }
     }

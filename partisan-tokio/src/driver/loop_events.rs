@@ -64,17 +64,17 @@ impl EventLoop {
             }
             LoopEvent::Closed { connection, reason } => {
                 if self.forget(connection).is_some() {
-                    self.ended.push(Ended::Connection(connection));
                     self.feed(Event::Closed { connection, reason });
                 }
             }
             LoopEvent::Answered { id, response } => self.feed(Event::Answered { id, response }),
             LoopEvent::Heard(connection) => self.feed(Event::Heard { connection }),
             LoopEvent::Room(connection) => {
-                if let Some(open) = self.connections.get(&connection)
-                    && let Some(room) = open.queue.report()
-                {
-                    self.feed(Event::Room { connection, room });
+                if let Some(open) = self.connections.get(&connection) {
+                    self.driver.calls.request_flush(open);
+                    if let Some(room) = open.queue.report() {
+                        self.feed(Event::Room { connection, room });
+                    }
                 }
                 // Wake blocked senders of relayed messages, which may use any lane.
                 self.driver.version.send_modify(|version| *version += 1);
@@ -149,9 +149,12 @@ impl EventLoop {
         self.tasks.spawn(self.driver.services.priority.add(Box::pin(task), is_membership));
     }
 
+    /// Removes a connection that closes, and schedules the end of its calls.
     pub(crate) fn forget(&mut self, id: ConnectionId) -> Option<Arc<Connection>> {
         self.handshaking.remove(&id);
-        self.connections.remove(&id)
+        let connection = self.connections.remove(&id)?;
+        self.ended.extend(connection.route().map(Ended::Connection));
+        Some(connection)
     }
 }
 

@@ -8,7 +8,7 @@ use partisan_proto::types::{CloseReason, ConnectionId, OpenError};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Event, Notification};
 
-use crate::driver::calls::{Ended, HELD_CALL};
+use crate::driver::calls::HELD_CALL;
 use crate::driver::connections::{Admit, EnqueueError, Outgoing, PeerLane};
 use crate::driver::event_loop::{EventLoop, LoopEvent};
 use crate::driver::events::NodeEvent;
@@ -149,7 +149,6 @@ impl EventLoop {
             } else {
                 connection.abort();
             }
-            self.ended.push(Ended::Connection(id));
         }
     }
 

@@ -87,11 +87,13 @@ impl EventLoop {
         lanes
     }
 
-    /// Updates each connection's flag for whether an injected partition separates it from its peer.
+    /// Updates each connection's flag for whether an injected partition separates it from its peer,
+    /// and retries the calls that a partition may have blocked.
     fn update_partition_flags(&self) {
         for connection in self.connections.values() {
             if let Some(lane) = connection.lane() {
                 connection.set_cut(self.core.routes().is_partitioned(lane.peer));
+                self.driver.calls.request_flush(connection);
             }
         }
     }

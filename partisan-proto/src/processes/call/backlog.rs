@@ -20,9 +20,10 @@ use super::chunks::QueuedChunks;
 use super::followers::{Follower, follower_bytes};
 use super::missed::Withdrawals;
 use super::pacer::{PROBE_OWNER, Pacer};
+use super::selection::{Closed, Peers};
 use super::wait::{Limit, Wait};
 use crate::interface::Share;
-use crate::types::ordered::OrderedMap;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     Duration, Failure, Incarnation, Instant, NodeId, ReplyTo, RequestId, Serial, TraceParent,
 };
@@ -69,7 +70,11 @@ pub(super) struct Backlog {
     /// The queue and the position of each request and reply, by the address of its call.
     positions: OrderedMap<ReplyTo, (CallRoute, u64)>,
     last_position: u64,
-    pub(super) pacers: OrderedMap<CallRoute, Pacer>,
+    pacers: OrderedMap<CallRoute, Pacer>,
+    /// The [deadline](Pacer::deadline) of each pacer that has one.
+    probe_deadlines: OrderedSet<(Instant, CallRoute)>,
+    /// The connections whose queues may be able to advance. No other one needs a flush.
+    pub(super) flush_requests: OrderedSet<CallRoute>,
 }
 
 #[derive(Debug, Default)]
@@ -242,8 +247,16 @@ impl Backlog {
             || (!self.pacers.is_empty() && self.pacers.contains_key(&route))
     }
 
+    pub(super) fn has_queue(&self, route: CallRoute) -> bool {
+        self.queues.contains_key(&route)
+    }
+
     pub(super) fn routes(&self) -> impl Iterator<Item = CallRoute> {
         self.queues.keys().copied()
+    }
+
+    pub(super) fn routes_to(&self, peer: NodeId) -> impl Iterator<Item = CallRoute> {
+        self.queues.range(Peers::only(peer).routes()).map(|(route, _)| *route)
     }
 
     #[inline]
@@ -305,6 +318,10 @@ impl Backlog {
             self.positions.entry(outgoing.address).or_insert((route, position));
         }
         queue.messages.insert(position, (now, outgoing));
+        // A paced connection need not be congested, so it may never report that it has drained.
+        if self.pacers.contains_key(&route) {
+            self.flush_requests.insert(route);
+        }
     }
 
     /// Queues the reply to a probe. It replaces a queued reply to an earlier probe, because probe
@@ -321,23 +338,20 @@ impl Backlog {
     /// window is full until a probe is acknowledged.
     pub(super) fn next(&mut self, now: Instant, route: CallRoute) -> Option<Next> {
         if self.pacers.get(&route).is_some_and(|pacer| pacer.has_expired(now)) {
-            self.pacers.remove(&route);
+            self.remove_pacer(route);
+        }
+        if self.pacers.get(&route).is_some_and(Pacer::needs_probe) {
+            self.last_position += 1;
+            let number = self.last_position;
+            self.update_pacer(route, |pacer| pacer.on_probe(now, number));
+            return Some(Next::Probe(number));
         }
 
         let first =
             self.queues.get(&route).and_then(|queue| queue.messages.get_key_value(&queue.head()?));
-        let mut pacer = self.pacers.get_mut(&route);
-        if let Some(pacer) = &mut pacer
-            && pacer.needs_probe()
-        {
-            self.last_position += 1;
-            pacer.on_probe(now, self.last_position);
-            return Some(Next::Probe(self.last_position));
-        }
-
         let (&position, (queued_at, outgoing)) = first?;
         let wait = &outgoing.wait;
-        let pacer = pacer.filter(|pacer| !pacer.missed.is_outlasted_by(wait));
+        let pacer = self.pacers.get_mut(&route).filter(|pacer| !pacer.missed.is_outlasted_by(wait));
         let timeout = pacer.as_ref().and_then(|pacer| pacer.missed.timeout_of(wait, now));
         // An older node sends no timeout, so this one is only a guess. No reply is dropped on a
         // guess.
@@ -386,8 +400,10 @@ impl Backlog {
     /// Removes the request or the reply of a call. Returns whether it was queued.
     #[inline]
     pub(super) fn withdraw(&mut self, address: &ReplyTo) -> bool {
-        let place = self.positions.get(address).copied();
-        place.is_some_and(|(route, position)| self.remove(route, position).is_some())
+        let Some((route, position)) = self.positions.get(address).copied() else { return false };
+        // The message behind it may be free to leave, or the queue may now be empty.
+        self.flush_requests.insert(route);
+        self.remove(route, position).is_some()
     }
 
     /// Like [`Backlog::withdraw`], for a caller that has stopped waiting. If the call timed out in
@@ -399,15 +415,48 @@ impl Backlog {
             && let Some(missed) =
                 queue.withdrawals.on_caller_gone(now, &outgoing.wait, now.since(*since))
         {
-            self.pacers.entry(route).or_insert_with(Pacer::new).on_missed(now, missed);
+            self.pacers.entry(route).or_insert_with(Pacer::new);
+            self.update_pacer(route, |pacer| pacer.on_missed(now, missed));
         }
-        self.remove(route, position).is_some()
+        self.withdraw(address)
+    }
+
+    /// Ends the pacing of closed connections, and requests the flush that drops their queues.
+    pub(super) fn on_closed(&mut self, closed: Closed<'_>) {
+        closed.keys_of(&self.pacers).into_iter().for_each(|route| self.remove_pacer(route));
+        self.flush_requests.extend(closed.keys_of(&self.queues));
+    }
+
+    /// When the first probe counts as lost, and its connection.
+    #[inline]
+    pub(super) fn probe_deadline(&self) -> Option<(Instant, CallRoute)> {
+        self.probe_deadlines.first().copied()
+    }
+
+    /// Changes the probes or the timeout of a connection's pacer, if it has one. Returns its deadline.
+    pub(super) fn update_pacer(
+        &mut self,
+        route: CallRoute,
+        change: impl FnOnce(&mut Pacer),
+    ) -> Option<Instant> {
+        let pacer = self.pacers.get_mut(&route)?;
+        if let Some(at) = pacer.deadline() {
+            self.probe_deadlines.remove(&(at, route));
+        }
+        change(pacer);
+        pacer.deadline().inspect(|at| _ = self.probe_deadlines.insert((*at, route)))
     }
 
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
         for (route, queue) in self.queues.iter() {
             let messages = queue.messages.values().map(|(_, it)| (it.address, &it.message));
             (route, messages.collect::<Vec<_>>()).hash(hasher);
+        }
+    }
+
+    fn remove_pacer(&mut self, route: CallRoute) {
+        if let Some(at) = self.pacers.remove(&route).and_then(|pacer| pacer.deadline()) {
+            self.probe_deadlines.remove(&(at, route));
         }
     }
 

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::backlog::{CallMessage, Outgoing};
+use super::selection::Closed;
 use super::{CallDriver, CallRoute, CallTable, Calls};
 use crate::interface::Routes;
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -98,11 +99,16 @@ impl ReplyLedger {
         self.sent.remove(&route);
     }
 
-    pub(super) fn on_closed(&mut self, is_closed: &dyn Fn(CallRoute) -> bool) {
-        self.sent.retain(|route, _| !is_closed(*route));
-        self.received.retain(|route, _| !is_closed(*route));
-        self.withheld.retain(|_, route| !is_closed(*route));
-        self.gone.retain(|route, _| !is_closed(*route));
+    pub(super) fn on_closed(&mut self, closed: Closed<'_>) {
+        closed.remove_from(&mut self.sent);
+        closed.remove_from(&mut self.received);
+        closed.remove_from(&mut self.gone);
+
+        let withheld = self.withheld.range(closed.peers.calls());
+        let lost = withheld.filter(|(_, route)| (closed.is_closed)(**route));
+        for address in Vec::from_iter(lost.map(|(address, _)| *address)) {
+            self.withheld.remove(&address);
+        }
     }
 
     /// Handles a peer's go-away. `me` is this node.
@@ -132,17 +138,19 @@ impl<C> CallTable<C> {
         let served = self.open.filter(|call| call.caller.is_none());
         let served = served.into_iter().filter_map(|it| Some((it, self.open.get(&it)?.route?)));
         let withheld = self.ledger.withheld.iter().map(|(address, route)| (*address, *route));
-        let mut unanswered = Vec::from_iter(served.chain(withheld));
+        let mut unanswered = OrderedMap::<CallRoute, Vec<_>>::new();
+        for (address, route) in served.chain(withheld) {
+            unanswered.entry(route).or_default().push((address.birth, address.request));
+        }
 
         let mut frames = Vec::new();
         for session in routes.sessions() {
             let peer = session.instance.node;
             for connection in session.connections().filter(|it| *it != session.anchor) {
                 let route = CallRoute { peer, connection };
-                let on_lane = unanswered.extract_if(.., |(_, other)| *other == route);
                 let go_away = GoAway {
                     checksum: self.ledger.sent.get(&route).copied().unwrap_or(0),
-                    unanswered: on_lane.map(|(it, _)| (it.birth, it.request)).collect(),
+                    unanswered: unanswered.remove(&route).unwrap_or_default(),
                 };
                 let frame = go_away.to_frame();
                 if routes.has_feature(peer, FEATURE_GO_AWAY)

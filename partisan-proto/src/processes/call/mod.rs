@@ -117,6 +117,7 @@ mod pacer;
 mod parked;
 mod queue;
 mod rules;
+mod selection;
 mod slot;
 mod spread;
 mod standing;

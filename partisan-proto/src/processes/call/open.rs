@@ -1,4 +1,4 @@
-//! The set of open calls, indexed by address, by server and by deadline.
+//! The set of open calls, indexed by address, by server, by peer and by deadline.
 //!
 //! Most calls complete within microseconds, before anything needs to iterate over them. So a new
 //! call only enters a direct-mapped slot, chosen by a hash of its address. It moves to the ordered
@@ -8,6 +8,7 @@
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
+use super::selection::Peers;
 use super::spread::Spread;
 use super::wait::Wait;
 use super::{CallRoute, Deadline};
@@ -29,7 +30,7 @@ const MIN_ADDRESS: ReplyTo = ReplyTo {
 pub(super) struct OpenCall<C> {
     /// `None` if a peer made the call.
     pub(super) caller: Option<C>,
-    /// `None` for a call within this node.
+    /// `None` for a call within this node. Its connection may change, but never its peer.
     pub(super) route: Option<CallRoute>,
     /// `None` if a function or a peer serves the call.
     pub(super) server: Option<Serial>,
@@ -44,6 +45,11 @@ impl<C> OpenCall<C> {
     pub(super) fn queue(&self) -> Option<Serial> {
         (self.caller.is_none() || self.route.is_none()).then(|| self.server.unwrap_or(Serial::NODE))
     }
+
+    /// The peer that serves the call.
+    fn callee(&self) -> Option<NodeId> {
+        self.route.filter(|_| self.caller.is_some()).map(|route| route.peer)
+    }
 }
 
 #[derive(Debug)]
@@ -52,6 +58,8 @@ pub(super) struct OpenCalls<C> {
     recent: Vec<Option<(ReplyTo, OpenCall<C>)>>,
     ordered: OrderedMap<ReplyTo, OpenCall<C>>,
     by_server: OrderedSet<(Serial, ReplyTo)>,
+    /// The calls to peers. Those from a peer need no index, because their addresses begin with it.
+    by_callee: OrderedSet<(NodeId, ReplyTo)>,
     by_deadline: OrderedSet<(Deadline, ReplyTo)>,
     pub(super) spread: Spread,
 }
@@ -62,6 +70,7 @@ impl<C> OpenCalls<C> {
             recent: Vec::new(),
             ordered: OrderedMap::new(),
             by_server: OrderedSet::new(),
+            by_callee: OrderedSet::new(),
             by_deadline: OrderedSet::new(),
             spread: Spread::default(),
         }
@@ -122,9 +131,23 @@ impl<C> OpenCalls<C> {
         self.ordered.iter().filter(|(_, call)| wanted(call)).map(|(address, _)| *address).collect()
     }
 
-    /// Whether `wanted` is true for any call.
-    pub(super) fn any(&self, wanted: impl Fn(&OpenCall<C>) -> bool) -> bool {
-        self.recent.iter().flatten().map(|(_, call)| call).chain(self.ordered.values()).any(wanted)
+    /// Whether a call to or from this peer is open.
+    pub(super) fn has_peer(&self, peer: NodeId) -> bool {
+        let mut recent = self.recent.iter().flatten().filter_map(|(_, call)| call.route);
+        recent.any(|route| route.peer == peer) || self.indexed(Peers::only(peer)).next().is_some()
+    }
+
+    /// The calls to and from these peers whose routes are `wanted`, in the order of their addresses.
+    pub(super) fn on_routes(
+        &mut self,
+        peers: Peers,
+        wanted: impl Fn(CallRoute) -> bool,
+    ) -> Vec<ReplyTo> {
+        self.index_recent();
+        let calls = self.indexed(peers).filter(|(_, route)| wanted(*route));
+        let mut addresses = Vec::from_iter(calls.map(|(address, _)| address));
+        addresses.sort_unstable();
+        addresses
     }
 
     /// The calls that a process has made, each with its caller.
@@ -179,6 +202,15 @@ impl<C> OpenCalls<C> {
         }
     }
 
+    /// The calls to and from these peers, except the recent ones.
+    fn indexed(&self, peers: Peers) -> impl Iterator<Item = (ReplyTo, CallRoute)> {
+        let made = self.by_callee.range((peers.first, MIN_ADDRESS)..);
+        let made = made.take_while(move |(callee, _)| *callee <= peers.last);
+        let made = made.filter_map(|(_, address)| self.ordered.get_key_value(address));
+        let served = self.ordered.range(peers.calls()).filter(|(_, call)| call.caller.is_none());
+        made.chain(served).filter_map(|(address, call)| Some((*address, call.route?)))
+    }
+
     /// Calls of one caller with consecutive numbers get consecutive slots.
     #[inline]
     fn slot(&self, ReplyTo { node, request, .. }: &ReplyTo) -> usize {
@@ -206,6 +238,9 @@ impl<C> OpenCalls<C> {
         if let Some(server) = call.server {
             self.by_server.remove(&(server, *address));
         }
+        if let Some(callee) = call.callee() {
+            self.by_callee.remove(&(callee, *address));
+        }
         if let Some(deadline) = call.deadline {
             self.by_deadline.remove(&(deadline, *address));
         }
@@ -224,6 +259,9 @@ impl<C> OpenCalls<C> {
         if let Some(server) = call.server {
             self.by_server.insert((server, address));
         }
+        if let Some(callee) = call.callee() {
+            self.by_callee.insert((callee, address));
+        }
         if let Some(deadline) = call.deadline {
             self.by_deadline.insert((deadline, address));
         }
@@ -238,8 +276,36 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::types::ConnectionId;
 
     proptest! {
+        /// This node is node 2, so peers sort before and after it.
+        #[test]
+        fn the_calls_with_a_peer_are_those_that_a_search_of_all_calls_finds(
+            steps in prop::collection::vec((0..3usize, 0..2u64, 0..6u64, any::<bool>()), 0..100),
+        ) {
+            let mut calls = OpenCalls::new();
+            for (peer, lane, number, is_made) in steps {
+                let peer = NodeId::from_u64([1, 3, u64::MAX][peer]);
+                let node = if is_made { NodeId::from_u64(2) } else { peer };
+                let request = RequestId { owner: Serial(u64::MAX), number };
+                let address = ReplyTo { node, birth: Incarnation(number % 2), request };
+                let route = Some(CallRoute { peer, connection: ConnectionId::from_u64(lane) });
+                if calls.remove(&address).is_none() {
+                    let caller = is_made.then_some(());
+                    calls.insert(address, OpenCall { caller, route, server: None, deadline: None, wait: Wait::EXEMPT });
+                }
+
+                let has_peer = calls.has_peer(peer);
+                let found = calls.on_routes(Peers::only(peer), |other| Some(other) == route);
+                prop_assert_eq!(found, calls.filter(|call| call.route == route));
+                prop_assert_eq!(calls.on_routes(Peers::ALL, |_| true), calls.filter(|_| true));
+                let with_peer = calls.filter(|call| call.route.is_some_and(|it| it.peer == peer));
+                prop_assert_eq!(has_peer, !with_peer.is_empty());
+                prop_assert_eq!(calls.by_callee.len(), calls.filter(|call| call.caller.is_some()).len());
+            }
+        }
+
         /// Call numbers that are a multiple of `MAX_SLOTS` apart always collide.
         #[test]
         fn calls_are_found_despite_slot_collisions(

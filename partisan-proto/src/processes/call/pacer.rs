@@ -147,14 +147,10 @@ impl Pacer {
         Some(self.probes.front()?.sent_at + self.missed.timeout.saturating_mul(PROBE_TIMEOUTS))
     }
 
-    /// Discards all probes if the oldest has timed out. Returns whether it has.
-    pub(super) fn on_timer(&mut self, now: Instant) -> bool {
-        let is_lost = self.deadline().is_some_and(|at| at <= now);
-        if is_lost {
-            self.probes.clear();
-            self.acknowledged = self.probed;
-        }
-        is_lost
+    /// Discards all probes, because the oldest has timed out.
+    pub(super) fn on_probe_lost(&mut self) {
+        self.probes.clear();
+        self.acknowledged = self.probed;
     }
 
     /// The target round-trip time with a full window. Even with a very short timeout, it allows

@@ -281,8 +281,8 @@ impl<C> CallTable<C> {
     #[must_use]
     pub fn has_calls_with(&self, peer: NodeId) -> bool {
         self.parked.loads.contains_key(&peer)
-            || self.backlog.routes().any(|route| route.peer == peer)
-            || self.open.any(|call| call.route.is_some_and(|route| route.peer == peer))
+            || self.blocked_routes_to(peer).next().is_some()
+            || self.open.has_peer(peer)
     }
 
     /// The number and the lane of the frame that was parked last.

@@ -8,8 +8,9 @@ use super::backlog::{CallMessage, Next, Outgoing};
 use super::chunks::is_of_stream;
 use super::followers::Purpose;
 use super::open::OpenCall;
-use super::pacer::{PROBE_OWNER, PROBE_TARGET};
+use super::pacer::{PROBE_OWNER, PROBE_TARGET, Pacer};
 use super::parked::Path;
+use super::selection::{Closed, Peers};
 use super::spread::can_spread;
 use super::table::{Ended, Refused};
 use super::wait::{Limit, Stage, Wait};
@@ -225,12 +226,14 @@ impl<D: CallDriver> Calls<D> {
     /// Fails the calls whose deadline has passed, and discards lost probes.
     pub fn on_timer(&mut self) {
         let now = self.0.now();
-        let mut table = self.0.table();
-        let pacers = table.backlog.pacers.iter_mut();
-        let lost: Vec<_> =
-            pacers.filter_map(|(route, pacer)| pacer.on_timer(now).then_some(*route)).collect();
-        drop(table);
-        lost.into_iter().for_each(|route| self.flush_soon(route));
+        loop {
+            let mut table = self.0.table();
+            let lost = table.backlog.probe_deadline().filter(|(at, _)| *at <= now);
+            let Some((_, route)) = lost else { break };
+            table.backlog.update_pacer(route, Pacer::on_probe_lost);
+            drop(table);
+            self.flush_soon(route);
+        }
 
         loop {
             let mut table = self.0.table();
@@ -309,26 +312,46 @@ impl<D: CallDriver> Calls<D> {
     /// Fails the calls on connections that have closed. The next [`Calls::flush`] drops the replies
     /// that are queued for those connections.
     pub fn on_closed(&mut self, is_closed: impl Fn(CallRoute) -> bool) {
-        let is_lost = |route: CallRoute| !route.is_parked() && is_closed(route);
-        let lost = self.0.table().open.filter(|call| call.route.is_some_and(is_lost));
-        for address in lost {
-            let error = self.0.table().error_of_lost(&address);
-            self.fail(address, error);
-        }
+        self.close(Closed { peers: Peers::ALL, is_closed: &is_closed });
+    }
 
-        let mut table = self.0.table();
-        table.backlog.pacers.retain(|route, _| !is_closed(*route));
-        table.ledger.on_closed(&is_closed);
+    /// Like [`Calls::on_closed`], for connections to one peer. Its cost does not depend on the calls
+    /// of other peers.
+    #[doc(hidden)]
+    pub fn on_closed_to(&mut self, peer: NodeId, is_closed: impl Fn(CallRoute) -> bool) {
+        self.close(Closed { peers: Peers::only(peer), is_closed: &is_closed });
     }
 
     /// Sends as much of the backlog as the connections accept. The driver calls this when a
     /// connection has drained or closed, and when a partition heals. Only one thread may flush at a
     /// time.
     pub fn flush(&mut self) {
-        let blocked: Vec<CallRoute> = self.0.table().blocked_routes().collect();
-        for route in blocked {
-            while self.flush_one(route) {}
+        let mut table = self.0.table();
+        table.backlog.flush_requests.clear();
+        let blocked: Vec<CallRoute> = table.blocked_routes().collect();
+        drop(table);
+        blocked.into_iter().for_each(|route| self.flush_route(route));
+    }
+
+    /// Like [`Calls::flush`], for one connection. A driver that uses this must also flush those of
+    /// `CallTable::take_flush_requests`.
+    #[doc(hidden)]
+    pub fn flush_route(&mut self, route: CallRoute) {
+        let is_blocked = self.0.table().is_blocked(route);
+        while is_blocked && self.flush_one(route) {}
+    }
+
+    fn close(&mut self, closed: Closed<'_>) {
+        let is_lost = |route: CallRoute| !route.is_parked() && (closed.is_closed)(route);
+        let lost = self.0.table().open.on_routes(closed.peers, is_lost);
+        for address in lost {
+            let error = self.0.table().error_of_lost(&address);
+            self.fail(address, error);
         }
+
+        let mut table = self.0.table();
+        table.backlog.on_closed(closed);
+        table.ledger.on_closed(closed);
     }
 
     /// Performs the next step for one backlog. Returns whether the connection may accept more.
@@ -459,11 +482,10 @@ impl<D: CallDriver> Calls<D> {
         let sent = self.0.send(route, Frame::Request { header, payload: Bytes::new() });
         let must_wait = sent.is_err_and(|error| is_temporary(&error));
 
-        let deadline = self.0.table().backlog.pacers.get_mut(&route).and_then(|pacer| {
+        let deadline = self.0.table().backlog.update_pacer(route, |pacer| {
             if must_wait {
                 pacer.on_probe_unsent();
             }
-            pacer.deadline()
         });
         deadline.into_iter().for_each(|at| self.0.on_deadline(Deadline::At(at)));
         !must_wait
@@ -480,15 +502,13 @@ impl<D: CallDriver> Calls<D> {
 
     fn on_probe_reply(&mut self, route: CallRoute, number: u64) {
         let now = self.0.now();
-        if let Some(pacer) = self.0.table().backlog.pacers.get_mut(&route) {
-            pacer.on_probe_reply(now, number);
-        }
+        self.0.table().backlog.update_pacer(route, |pacer| pacer.on_probe_reply(now, number));
         self.flush_soon(route);
     }
 
     /// Asks the driver to flush, because only the driver knows which thread may do that.
     fn flush_soon(&mut self, route: CallRoute) {
-        self.0.table().set_needs_flush();
+        self.0.table().request_flush(route);
         self.0.on_blocked(route);
     }
 

@@ -49,8 +49,6 @@ pub struct CallTable<C> {
     /// dropped. Other replies without an open call must be sent, because another node may have
     /// received the request.
     abandoned: [OrderedSet<ReplyTo>; 2],
-    /// Queued frames can be sent, but no event on their connection will trigger the flush.
-    needs_flush: bool,
     /// The library processes that are known to make calls.
     pub(super) of_library: OrderedSet<Serial>,
     /// The processes that send nothing but one stream.
@@ -116,7 +114,6 @@ impl<C> CallTable<C> {
             queues: Queues::Off,
             atomic_counters: Arc::default(),
             abandoned: [OrderedSet::new(), OrderedSet::new()],
-            needs_flush: false,
             of_library: OrderedSet::new(),
             stream_senders: OrderedSet::new(),
             local_only: OrderedSet::new(),
@@ -208,21 +205,42 @@ impl<C> CallTable<C> {
         self.backlog.routes()
     }
 
+    /// The [blocked routes](Self::blocked_routes) to one peer.
+    pub(crate) fn blocked_routes_to(&self, peer: NodeId) -> impl Iterator<Item = CallRoute> {
+        self.backlog.routes_to(peer)
+    }
+
+    /// Whether a connection is one of the [blocked routes](Self::blocked_routes).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_blocked(&self, route: CallRoute) -> bool {
+        self.backlog.has_queue(route)
+    }
+
+    /// Records that the backlog of a connection may be able to advance, for example because the
+    /// connection has drained. The table does so itself for the causes that it knows.
+    #[doc(hidden)]
+    pub fn request_flush(&mut self, route: CallRoute) {
+        self.backlog.flush_requests.insert(route);
+    }
+
+    /// Takes the connections for which the driver must call
+    /// [`Calls::flush_route`](super::Calls::flush_route). `None` if there are none.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_flush_requests(&mut self) -> Option<Vec<CallRoute>> {
+        let requests = &mut self.backlog.flush_requests;
+        (!requests.is_empty()).then(|| mem::take(requests).iter().copied().collect())
+    }
+
     /// When the driver must call [`Calls::on_timer`](super::Calls::on_timer), and which call times
     /// out then. Each [`Deadline::After`](super::Deadline::After) counts from `now`.
     pub fn next_deadline(&mut self, now: Instant) -> Option<(Instant, ReplyTo)> {
         self.open.start_deadlines(now);
-        if self.backlog.pacers.is_empty() {
-            return self.open.first_deadline();
-        }
-
+        let call = self.open.first_deadline();
+        let Some((at, route)) = self.backlog.probe_deadline() else { return call };
         // The deadline of a probe competes with those of the calls.
-        let probes = self
-            .backlog
-            .pacers
-            .iter()
-            .filter_map(|(route, pacer)| Some((pacer.deadline()?, no_call(route.peer))));
-        probes.chain(self.open.first_deadline()).min()
+        call.into_iter().chain([(at, no_call(route.peer))]).min()
     }
 
     /// Records that the node has begun to stop its processes: see
@@ -284,15 +302,6 @@ impl<C> CallTable<C> {
         }
         let Queues::InHost(ended) = &mut self.queues else { return None };
         (!ended.is_empty()).then_some(ended)
-    }
-
-    /// Takes the flag that says that queued frames can be sent although no connection has drained.
-    pub(crate) const fn take_needs_flush(&mut self) -> bool {
-        mem::replace(&mut self.needs_flush, false)
-    }
-
-    pub(super) const fn set_needs_flush(&mut self) {
-        self.needs_flush = true;
     }
 
     /// Whether a server may be overloaded. A new request then needs the time of its arrival.
@@ -539,7 +548,6 @@ impl<C> CallTable<C> {
         if matches!(self.queues, Queues::Off) {
             outgoing.wait = Wait { is_traced: outgoing.wait.is_traced, ..Wait::EXEMPT };
         }
-        self.needs_flush |= self.backlog.pacers.contains_key(&route);
         self.backlog.push(now, route, outgoing);
         true
     }

@@ -18,7 +18,7 @@ pub(crate) const HELD_CALL: Ticket = Ticket(0);
 #[derive(Debug)]
 pub(crate) enum Ended {
     Process(Serial, ExitReason),
-    Connection(ConnectionId),
+    Connection(CallRoute),
 }
 
 /// Whether an event belongs to a call.
@@ -92,12 +92,14 @@ impl EventLoop {
                     let shard = self.driver.calls.of_exited_server(process);
                     Calls(adapter().on(shard)).on_process_ended(process, &reason);
                 }
-                Ended::Connection(id) => Calls(adapter()).on_closed(|route| route.connection == id),
+                Ended::Connection(closed) => {
+                    Calls(adapter()).on_closed_to(closed.peer, |route| route == closed);
+                }
             }
         }
     }
 
-    /// Fails the calls that have timed out, and retries the frames blocked by backpressure.
+    /// Fails the calls that have timed out, and retries the blocked frames that may leave now.
     pub(crate) fn continue_calls(&mut self) {
         let tables = &self.driver.calls;
         if tables.wake_at().is_some_and(|at| at <= self.now) {
@@ -111,21 +113,18 @@ impl EventLoop {
                 }
             }
         }
-        if !tables.blocked.lock().is_empty() {
-            Calls(CallAdapter::new(&self.driver)).flush();
-            self.release_lanes();
-        }
+        let requests = tables.main.table().take_flush_requests();
+        requests.into_iter().flatten().for_each(|route| self.flush_calls(route));
     }
 
-    /// Reopens the fast path on the lanes that no longer have blocked call frames.
-    fn release_lanes(&self) {
-        let mut blocked = self.driver.calls.blocked.lock();
-        let still_blocked: Vec<CallRoute> =
-            self.driver.calls.main.table().blocked_routes().collect();
-        for route in blocked.extract_if(.., |route| !still_blocked.contains(route)) {
-            if let Some(connection) = self.connections.get(&route.connection) {
-                connection.queue.set_calls_waiting(false);
-            }
+    /// Sends the blocked call frames of a lane, and reopens its fast path if none is left.
+    fn flush_calls(&self, route: CallRoute) {
+        Calls(CallAdapter::new(&self.driver)).flush_route(route);
+        let table = self.driver.calls.main.table();
+        if !table.is_blocked(route)
+            && let Some(connection) = self.connections.get(&route.connection)
+        {
+            connection.queue.set_calls_waiting(false);
         }
     }
 

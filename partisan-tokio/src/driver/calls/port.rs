@@ -274,16 +274,14 @@ impl CallDriver for CallAdapter<'_> {
     }
 
     fn on_blocked(&mut self, route: CallRoute) {
-        let driver = &self.driver;
-        let mut blocked = driver.calls.blocked.lock();
-        if !blocked.contains(&route) {
-            blocked.push(route);
-            self.published(|it| {
-                let connection = it.connections.get(route.connection);
-                connection.into_iter().for_each(|it| it.queue.set_calls_waiting(true));
-            });
-        }
-        drop(blocked);
+        let mut table = self.driver.calls.main.table();
+        table.request_flush(route);
+        // The event loop clears this flag under the same lock, so it cannot clear it too late.
+        self.published(|it| {
+            let connection = it.connections.get(route.connection);
+            connection.into_iter().for_each(|it| it.queue.set_calls_waiting(true));
+        });
+        drop(table);
         // Wake the loop to retry, because the queue may have drained since it rejected the frame.
         self.driver.operations.wake();
     }

@@ -6,12 +6,13 @@ use std::time::Duration;
 use std::{array, iter};
 
 use partisan_proto::config::CallConfig;
-use partisan_proto::driver::call::{CallCounters, CallRoute, Deadline};
+use partisan_proto::driver::call::{CallCounters, Deadline};
 use partisan_proto::interface::{Lane, Routes};
 use partisan_proto::types::{Instance, ReplyTo, RequestId, Serial};
 use partisan_proto::{Instant, NodeId};
 
 use super::shard::Shard;
+use crate::driver::connections::Connection;
 use crate::types::sync::Mutex;
 
 /// The number of sharded tables, which hold the calls from tasks to local processes.
@@ -41,8 +42,6 @@ pub(crate) struct CallTables {
     wake_at: AtomicU64,
     /// Whether `wake_at` is already at most one [`TICK`] ahead.
     is_ticking: AtomicBool,
-    /// The connections with blocked call frames, which other senders must not overtake.
-    pub(super) blocked: Mutex<Vec<CallRoute>>,
     /// Held while parked calls are sent on new lanes, until their routes are published. Contains the
     /// number of the last parked call that was checked against the published routes.
     pub(super) resuming: Mutex<u64>,
@@ -60,7 +59,6 @@ impl CallTables {
             shards: Box::new(array::from_fn(|index| shard(unlimited(), index))),
             wake_at: AtomicU64::new(u64::MAX),
             is_ticking: AtomicBool::new(false),
-            blocked: Mutex::default(),
             resuming: Mutex::default(),
         }
     }
@@ -94,6 +92,14 @@ impl CallTables {
     /// The call frames that were parked after this number: see `CallTable::parked_after`.
     pub(crate) fn parked_after(&self, number: u64) -> Vec<(u64, NodeId, Option<Lane>)> {
         self.main.table().parked_after(number).collect()
+    }
+
+    /// Makes this turn of the event loop retry the call frames that are blocked on a connection.
+    pub(crate) fn request_flush(&self, connection: &Connection) {
+        let mut table = self.main.table();
+        if let Some(route) = connection.route().filter(|route| table.is_blocked(*route)) {
+            table.request_flush(route);
+        }
     }
 
     /// Declares that a process sends nothing but one stream.

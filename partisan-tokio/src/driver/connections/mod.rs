@@ -23,6 +23,7 @@ pub(crate) use serve::serve;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use partisan_proto::driver::call::CallRoute;
 use partisan_proto::driver::fast_path::Progress;
 use partisan_proto::driver::mailbox::Sender;
 use partisan_proto::types::{ConnectionId, Epoch};
@@ -158,6 +159,11 @@ impl Connection {
     /// The peer and channel, once the connection is established.
     pub(crate) fn lane(&self) -> Option<PeerLane> {
         self.lane.get().map(|(lane, _)| *lane)
+    }
+
+    /// The route of the calls on this connection. It has none before it is a lane.
+    pub(crate) fn route(&self) -> Option<CallRoute> {
+        self.lane().map(|lane| CallRoute { peer: lane.peer, connection: self.id })
     }
 
     /// Whether this is the membership connection of a session.

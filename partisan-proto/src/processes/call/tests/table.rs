@@ -174,6 +174,42 @@ fn no_frame_overtakes_the_backlog_after_congestion_ends() {
 }
 
 #[test]
+fn only_the_connection_whose_backlog_has_changed_needs_a_flush() {
+    let mut driver = Recorder::new(CallConfig::default());
+    driver.is_full = true;
+    driver.call_peer(1);
+    for peer in [3, 4] {
+        let reply_to = driver.receive(peer, peer);
+        Calls(&mut driver).reply(reply_to, Ok(Bytes::new()));
+    }
+    assert_eq!(driver.table.take_flush_requests(), None);
+
+    Calls(&mut driver).abandon(id(1));
+    assert_eq!(driver.table.take_flush_requests(), Some(vec![route(2)]));
+    Calls(&mut driver).on_closed_to(route(3).peer, |_| true);
+    assert_eq!(driver.table.take_flush_requests(), Some(vec![route(3)]));
+
+    driver.is_full = false;
+    Calls(&mut driver).flush_route(route(4));
+    assert_eq!(driver.sent, [("reply", 4)]);
+    assert!(driver.table.blocked_routes().eq([route(3)]));
+}
+
+#[test]
+fn the_loss_of_a_peer_ends_the_calls_to_and_from_it_and_no_others() {
+    let mut driver = Recorder::new(CallConfig::default());
+    driver.call_peer(1);
+    let requests = [2, 3].map(|peer| driver.receive(peer, 7));
+
+    Calls(&mut driver).on_closed_to(route(2).peer, |_| false);
+    assert_eq!(driver.table.counts(), (1, 2));
+
+    Calls(&mut driver).on_closed_to(route(2).peer, |_| true);
+    assert_eq!(driver.outcomes, [(1, Err(CallError::NoConnection))]);
+    assert_eq!(requests.map(|request| driver.table.contains(&request)), [false, true]);
+}
+
+#[test]
 fn max_served_applies_per_peer_and_ignores_duplicate_requests() {
     let mut driver = Recorder::new(CallConfig { max_served: 2, ..CallConfig::default() });
 
