@@ -1,5 +1,6 @@
 //! Tests of endpoints on an in-memory network.
 
+mod crowds;
 mod encryption;
 mod keyed;
 mod leases;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::mailbox::Load;
 use crate::interface::Signal;
 use crate::services::topics::record::EventRun;
-use crate::types::{ChannelId, Instant, NodeId, Serial};
+use crate::types::{ChannelId, Instant, NodeId, ProcessId, Serial};
 
 /// The timer number of [`Offer::ROOM`]. No real timer has it, because a process numbers its timers
 /// from 1.
@@ -31,6 +31,10 @@ pub struct Offer {
     pub payload: Bytes,
     /// If the mailbox is full, this process gets [`Offer::ROOM`] once it has capacity or is closed.
     pub wake: Option<Serial>,
+    /// Whether this is no message, but ends the turn of `wake` at the mailbox. Only a driver that
+    /// sends `Offer::room_in` gets such offers.
+    #[doc(hidden)]
+    pub ends_turn: bool,
 }
 
 impl Offer {
@@ -39,8 +43,31 @@ impl Offer {
     pub const ROOM: Signal = Signal::Timer { number: ROOM_NUMBER, payload: Bytes::new() };
 
     pub(crate) const fn new(to: Serial, from: NodeId, channel: ChannelId, payload: Bytes) -> Self {
-        Self { to, from, channel, payload, wake: None }
+        Self { to, from, channel, payload, wake: None, ends_turn: false }
     }
+
+    /// Like [`Offer::ROOM`], but gives the process its turn at the mailbox of `receiver`: see
+    /// `Offerers`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn room_in(receiver: Serial) -> Signal {
+        let payload = Bytes::copy_from_slice(&receiver.0.to_le_bytes());
+        Signal::Timer { number: ROOM_NUMBER, payload }
+    }
+
+    /// The offer with which the process `me` ends its turn at the mailbox of `receiver`.
+    pub(crate) const fn end_of_turn(me: ProcessId, receiver: Serial) -> Self {
+        let mut offer = Self::new(receiver, me.node, ChannelId::DEFAULT, Bytes::new());
+        offer.wake = Some(me.serial);
+        offer.ends_turn = true;
+        offer
+    }
+}
+
+/// The receiver at whose mailbox a turn begins, if this signal is an `Offer::room_in`.
+pub(crate) fn turn_at(signal: &Signal) -> Option<Serial> {
+    let Signal::Timer { number: ROOM_NUMBER, payload } = signal else { return None };
+    Some(Serial(u64::from_le_bytes(payload[..].try_into().ok()?)))
 }
 
 /// Batch delivery to local mailboxes, for a driver that can store an [`EventRun`] (a *run* of

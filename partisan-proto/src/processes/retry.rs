@@ -37,6 +37,11 @@ impl Retry {
         number == ROOM_NUMBER || self.timer.take_if(|timer| *timer == number).is_some()
     }
 
+    /// Records that the driver has woken the actor for a turn at one mailbox.
+    pub(crate) const fn on_wakeup(&mut self) {
+        self.has_wakeups = true;
+    }
+
     /// Whether the backoff is at its maximum, after a long wait or because the driver sends
     /// wake-ups.
     pub(crate) fn is_slow(&self) -> bool {

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use crate::interface::Signal;
 use crate::processes::behaviour::{Caller, Never, Pending, Protocol, ServerRef};
 use crate::processes::{ActorContext, Offer};
+use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, ProcessId, ReplyTo, Serial, read_flat};
 
 /// How often a blocked sender checks whether the receiver that blocks it has left.
@@ -38,10 +39,10 @@ impl ReceiverPoll {
         cx: &mut ActorContext<'_>,
         server: ProcessId,
         subject: &str,
-        blocked: &[Offer],
+        blocked: &OrderedMap<Serial, Offer>,
     ) {
         if self.call.is_none() && !blocked.is_empty() && cx.now() >= self.due {
-            let question = (CALL_MARK, subject.into(), blocked.iter().map(|it| it.to).collect());
+            let question = (CALL_MARK, subject.into(), blocked.keys().copied().collect());
             self.call = ServerRef::<Self>::new(server).call(cx, &question, None).ok();
             self.due = cx.now() + RECHECK;
         }

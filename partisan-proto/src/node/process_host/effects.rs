@@ -83,8 +83,8 @@ impl ProcessHost {
             self.dispatch(now, node, process, |it| it.perform(effect));
         } else if let Some((process, place)) = self.mailboxes.woken.pop_front() {
             Dispatcher(Port { host: self, node, now, process }).on_room(place);
-        } else if let Some(process) = self.mailboxes.woken_offerers.pop() {
-            self.notify_capacity(process);
+        } else if let Some((process, receiver)) = self.mailboxes.woken_offerers.pop_front() {
+            self.notify_capacity(process, receiver);
         } else if let Some(process) = self.retry_queue.pop_front() {
             self.dispatch(now, node, process, |it| _ = it.retry());
         } else if self.retry_at.is_some_and(|at| at <= now) {

@@ -3,6 +3,7 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::iter::from_fn;
 
 use super::mailbox_map::{Key, MailboxMap};
 use super::{Head, HostEvent, HostOptions, ProcessHost};
@@ -10,7 +11,7 @@ use crate::interface::{Delivery, Receivers, Signal};
 use crate::node::Node;
 use crate::processes::host::{Directory, Intake, NameRefused, Queued, Runner, SignalIndex};
 use crate::processes::mailbox::{
-    Admission, Arrival, FlowControl, INBOX_GRACE, Load, Revoked, Sender,
+    Admission, Arrival, FlowControl, INBOX_GRACE, Load, Offerers, Revoked, Sender,
 };
 use crate::processes::{Actor, Addressee, Input, Offer};
 use crate::types::ordered::OrderedSet;
@@ -25,8 +26,8 @@ pub(super) struct Mailboxes {
     pub(super) flow: FlowControl,
     /// The blocked effects that are ready for a retry.
     pub(super) woken: VecDeque<Head>,
-    /// The processes to which [`Offer::ROOM`] is due.
-    pub(super) woken_offerers: Vec<Serial>,
+    /// The processes whose turn at the mailbox of another process has begun, each with that one.
+    pub(super) woken_offerers: VecDeque<(Serial, Serial)>,
     /// Until this time, senders wait for a full inbox that the application has not opened yet.
     pub(super) grace_until: Option<Instant>,
     /// The open requests that no process has dequeued. `None` without `refuse_queued_at_shutdown`.
@@ -44,8 +45,7 @@ pub(super) struct Mailbox {
     revoked: Revoked,
     /// The local sends that are blocked on this mailbox, oldest first.
     senders: VecDeque<Head>,
-    /// The processes to wake with [`Offer::ROOM`] when this mailbox has capacity again.
-    offerers: Vec<Serial>,
+    offerers: Offerers<()>,
 }
 
 #[derive(Clone, Debug)]
@@ -257,11 +257,12 @@ impl ProcessHost {
         }
     }
 
-    /// Puts [`Offer::ROOM`] at the front of a process's mailbox, because the queue may be long.
-    pub(super) fn notify_capacity(&mut self, process: Serial) {
+    /// Tells a process that the mailbox of `receiver` has room. The signal goes to the front of its
+    /// own mailbox, because that queue may be long.
+    pub(super) fn notify_capacity(&mut self, process: Serial, receiver: Serial) {
         let key = Key::Process(process);
         if let Some(mailbox) = self.mailboxes.all.get_mut(key) {
-            if let Some(signal) = mailbox.signals.push_front(Offer::ROOM) {
+            if let Some(signal) = mailbox.signals.push_front(Offer::room_in(receiver)) {
                 mailbox.entries.push_front(signal.into());
             }
             let is_first = false;
@@ -301,7 +302,7 @@ impl Mailboxes {
             last_named: 0,
             flow: FlowControl::new(options.overflow_bytes),
             woken: VecDeque::new(),
-            woken_offerers: Vec::new(),
+            woken_offerers: VecDeque::new(),
             grace_until: has_inbox.then(|| now + INBOX_GRACE),
             queued: node.config().calls.refuse_queued_at_shutdown.then(OrderedSet::new),
         }
@@ -329,7 +330,7 @@ impl Mailboxes {
     fn remove(&mut self, key: Key) {
         if let Some(mut mailbox) = self.all.remove(key) {
             mailbox.admission.close(&mut self.flow);
-            self.woken_offerers.append(&mut mailbox.offerers);
+            self.woken_offerers.extend(from_fn(|| mailbox.next_offerer(key, &self.directory)));
             self.woken.extend(mailbox.senders.drain(..));
         }
     }
@@ -381,8 +382,8 @@ impl Mailboxes {
         if let Some(bytes) = entry.bytes() {
             mailbox.admission.remove(bytes, &mut self.flow);
         }
-        if !mailbox.offerers.is_empty() && mailbox.admission.has_room() {
-            self.woken_offerers.append(&mut mailbox.offerers);
+        if mailbox.offerers.has_sleeper() {
+            self.woken_offerers.extend(mailbox.next_offerer(key, &self.directory));
         }
         if mailbox.senders.is_empty() {
             return Some(entry);
@@ -401,15 +402,18 @@ impl Mailboxes {
     /// Adds a message that an actor forwards. Returns `false` if the mailbox is full. If the
     /// mailbox was empty, its key is added to `filled`.
     pub(super) fn offer(&mut self, offer: Offer, filled: &mut Vec<Key>) -> bool {
-        let Offer { to, from, channel, payload, wake } = offer;
+        let Offer { to, from, channel, payload, wake, ends_turn } = offer;
         let key = Key::Process(to);
         // If the receiver has exited, drop the message, because the sender has nothing to wait for.
         let Some(mailbox) = self.all.get_mut(key) else { return true };
+        if let Some(offerer) = wake.filter(|_| ends_turn) {
+            mailbox.offerers.remove(offerer);
+            self.woken_offerers.extend(mailbox.next_offerer(key, &self.directory));
+            return true;
+        }
         if !mailbox.admission.has_room() {
-            if let Some(new) = wake {
-                // Register the process once, and purge those that have exited.
-                mailbox.offerers.retain(|other| *other != new && self.directory.contains(*other));
-                mailbox.offerers.push(new);
+            if let Some(offerer) = wake {
+                mailbox.offerers.wait(offerer, (), |other, ()| self.directory.contains(other));
             }
             return false;
         }
@@ -471,8 +475,17 @@ impl Mailbox {
             signals: SignalIndex::NONE,
             revoked: Revoked::NONE,
             senders: VecDeque::new(),
-            offerers: Vec::new(),
+            offerers: Offerers::NONE,
         }
+    }
+
+    /// Begins the turn of the next offerer, if there is room. Returns it with the mailbox's process.
+    fn next_offerer(&mut self, key: Key, directory: &Directory<Key>) -> Option<(Serial, Serial)> {
+        let (Key::Process(receiver), true) = (key, self.admission.admits_local()) else {
+            return None;
+        };
+        let (offerer, ()) = self.offerers.wake_next(|other, ()| directory.contains(other))?;
+        Some((offerer, receiver))
     }
 
     #[inline]

@@ -40,6 +40,7 @@
 mod admission;
 mod arrival;
 mod flow;
+mod offerers;
 mod revoked;
 mod subscription;
 #[cfg(test)]
@@ -48,5 +49,7 @@ mod tests;
 pub use admission::{Admission, INBOX_GRACE, Load, PATIENCE, Patience};
 pub use arrival::{Arrival, Sender};
 pub use flow::{ENTRY_BYTES, FlowControl, OVERFLOW_BYTES, SharedFlow};
+#[doc(hidden)]
+pub use offerers::Offerers;
 pub use revoked::Revoked;
 pub use subscription::{Next, Subscription};

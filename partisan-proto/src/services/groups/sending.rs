@@ -21,7 +21,7 @@ use super::GROUP_NAMES;
 use super::messages::MemberMessage;
 use crate::interface::Signal;
 use crate::interface::marked::Mark;
-use crate::processes::offer::ROOM_NUMBER;
+use crate::processes::offer::{ROOM_NUMBER, turn_at};
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
 use crate::services::receiver_poll::ReceiverPoll;
@@ -191,7 +191,7 @@ pub(super) struct Forwarder {
     group: ProcessName,
     members: OrderedSet<Serial>,
     /// The copies of the last message that wait for a full mailbox. No new message is taken meanwhile.
-    blocked: Vec<Offer>,
+    blocked: OrderedMap<Serial, Offer>,
     retry: Retry,
     /// Asks the group server whether the blocking members are still in the group.
     poll: ReceiverPoll,
@@ -204,7 +204,7 @@ impl Forwarder {
             monitor: 0,
             group,
             members,
-            blocked: Vec::new(),
+            blocked: OrderedMap::new(),
             retry: Retry::default(),
             poll: ReceiverPoll::default(),
         }
@@ -223,10 +223,31 @@ impl Forwarder {
             |member| Offer { wake, ..Offer::new(member, from, channel, payload.clone()) };
         for &member in &self.members {
             if !cx.offer(copy_for(member)) {
-                self.blocked.push(copy_for(member));
+                self.blocked.insert(member, copy_for(member));
             }
         }
         self.retry.on_progress();
+    }
+
+    /// Retries the copy for one member whose mailbox has room.
+    fn on_turn(&mut self, cx: &mut ActorContext<'_>, member: Serial) {
+        self.retry.on_wakeup();
+        if self.blocked.get(&member).is_none_or(|copy| cx.offer(copy.clone())) {
+            self.blocked.remove(&member);
+            cx.offer(Offer::end_of_turn(cx.me(), member));
+        }
+    }
+
+    fn on_timer(&mut self, cx: &mut ActorContext<'_>, number: u64) {
+        if !self.retry.on_timer(number) {
+            return;
+        }
+        self.blocked.retain(|_, copy| !cx.offer(copy.clone()));
+        // A blocking member may have left, with the server's notice stuck behind the backlog.
+        let is_woken_by_member = number == ROOM_NUMBER;
+        if !is_woken_by_member && self.retry.is_slow() {
+            self.poll.ask(cx, self.server, self.group.as_str(), &self.blocked);
+        }
     }
 }
 
@@ -247,22 +268,16 @@ impl Actor for Forwarder {
                     None => self.forward(cx, from, channel, &payload),
                 }
             }
-            Input::Signal(Signal::Timer { number, .. }) if self.retry.on_timer(number) => {
-                self.blocked.retain(|copy| !cx.offer(copy.clone()));
-                // A blocking member may have left, with the server's notice stuck behind the
-                // backlog.
-                let is_woken_by_member = number == ROOM_NUMBER;
-                if !is_woken_by_member && self.retry.is_slow() {
-                    self.poll.ask(cx, self.server, self.group.as_str(), &self.blocked);
-                }
-            }
+            Input::Signal(signal @ Signal::Timer { number, .. }) => match turn_at(&signal) {
+                Some(member) => self.on_turn(cx, member),
+                None => self.on_timer(cx, number),
+            },
             Input::Signal(Signal::Down { .. }) => return cx.end(ExitReason::Shutdown),
             Input::Signal(signal) => {
-                let departed = self.poll.on_signal(&signal).unwrap_or_default();
-                for member in &departed {
-                    self.members.remove(member);
+                for member in self.poll.on_signal(&signal).unwrap_or_default() {
+                    self.members.remove(&member);
+                    self.blocked.remove(&member);
                 }
-                self.blocked.retain(|copy| departed.binary_search(&copy.to).is_err());
             }
             Input::Request { .. } => {}
         }

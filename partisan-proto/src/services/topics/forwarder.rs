@@ -24,7 +24,7 @@ use super::reorder::{Early, ReorderBuffer};
 use super::{TopicEvent, TopicName, TopicServer, WhenFull, meaning, record};
 use crate::interface::Signal;
 use crate::processes::description::{Description, Payload};
-use crate::processes::offer::{ROOM_NUMBER, RunMailboxes};
+use crate::processes::offer::{ROOM_NUMBER, RunMailboxes, turn_at};
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
 use crate::services::receiver_poll::ReceiverPoll;
@@ -62,8 +62,8 @@ pub(super) struct Forwarder {
     feeds: OrderedMap<(Run, FeedPath), Feed>,
     /// The servers that are gone and have a feed, the oldest first.
     gone: VecDeque<Run>,
-    /// The copies of the last publication that wait for room.
-    blocked: Vec<Offer>,
+    /// The copies of the last publication that wait for room, by their subscribers.
+    blocked: OrderedMap<Serial, Offer>,
     /// The remainder of the batch that the blocked publication came in, with its sender and
     /// channel.
     rest: Option<((NodeId, ChannelId), Bytes)>,
@@ -111,7 +111,7 @@ impl Forwarder {
             subscribers: OrderedMap::new(),
             feeds: OrderedMap::new(),
             gone: VecDeque::new(),
-            blocked: Vec::new(),
+            blocked: OrderedMap::new(),
             rest: None,
             reorder: ReorderBuffer::default(),
             retry: Retry::default(),
@@ -349,7 +349,7 @@ impl Forwarder {
                     self.unreported.add(cx, Some(1));
                 }
                 WhenFull::Wait => {
-                    self.blocked.push(copy());
+                    self.blocked.insert(*to, copy());
                     self.retry.on_progress();
                 }
             }
@@ -364,10 +364,24 @@ impl Forwarder {
             is_done &= subscriber.report_losses(cx, &self.topic, *to);
         }
         let is_up_to_date = |to| self.subscribers.get(&to).is_none_or(Subscriber::is_up_to_date);
-        self.blocked.retain(|copy| !(is_up_to_date(copy.to) && cx.offer(copy.clone())));
+        self.blocked.retain(|to, copy| !(is_up_to_date(*to) && cx.offer(copy.clone())));
         match is_done && self.blocked.is_empty() {
             true => self.retry.on_progress(),
             false => self.retry.set(cx),
+        }
+    }
+
+    /// Like [`Forwarder::catch_up`], for one subscriber whose mailbox has room.
+    fn on_turn(&mut self, cx: &mut ActorContext<'_>, to: Serial) {
+        self.retry.on_wakeup();
+        let subscriber = self.subscribers.get_mut(&to);
+        let is_done = subscriber.is_none_or(|it| it.report_losses(cx, &self.topic, to))
+            && self.blocked.get(&to).is_none_or(|copy| cx.offer(copy.clone()));
+        if is_done {
+            self.blocked.remove(&to);
+            // The rest of the batch must queue behind the other forwarders that wait for this mailbox.
+            cx.offer(Offer::end_of_turn(cx.me(), to));
+            self.continue_batch(cx);
         }
     }
 
@@ -389,14 +403,20 @@ impl Forwarder {
     /// Drops the subscribers that a poll has found to be gone. The server's own notice is stuck
     /// behind the backlog.
     fn on_left(&mut self, cx: &mut ActorContext<'_>, left: &[Serial]) {
-        left.iter().for_each(|process| _ = self.subscribers.remove(process));
-        self.blocked.retain(|copy| left.binary_search(&copy.to).is_err());
+        for process in left {
+            self.subscribers.remove(process);
+            self.blocked.remove(process);
+        }
         self.resume(cx);
     }
 
     /// Retries the blocked copies, and continues with the interrupted batch once all are delivered.
     fn resume(&mut self, cx: &mut ActorContext<'_>) {
         self.catch_up(cx);
+        self.continue_batch(cx);
+    }
+
+    fn continue_batch(&mut self, cx: &mut ActorContext<'_>) {
         if let Some((from, rest)) = self.rest.take_if(|_| self.blocked.is_empty()) {
             self.on_message(cx, from, &rest);
         }
@@ -426,7 +446,10 @@ impl Actor for Forwarder {
                     self.on_message(cx, (from, channel), &payload);
                 }
             }
-            Input::Signal(Signal::Timer { number, .. }) => self.on_timer(cx, number),
+            Input::Signal(signal @ Signal::Timer { number, .. }) => match turn_at(&signal) {
+                Some(subscriber) => self.on_turn(cx, subscriber),
+                None => self.on_timer(cx, number),
+            },
             Input::Signal(Signal::Down { .. }) => self.on_server_down(cx),
             Input::Signal(signal) => {
                 if let Some(left) = self.poll.on_signal(&signal) {

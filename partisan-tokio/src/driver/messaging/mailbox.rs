@@ -6,6 +6,7 @@
 
 mod entry;
 mod flow;
+mod offerers;
 mod overview;
 mod runs;
 mod signals;
@@ -25,9 +26,8 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use futures_util::Stream;
 use parking_lot::MutexGuard;
-use partisan_proto::driver::mailbox::{Admission, Arrival};
+use partisan_proto::driver::mailbox::{Admission, Arrival, Offerers};
 use partisan_proto::driver::services::DirectDelivery;
-use partisan_proto::processes::Offer;
 use partisan_proto::types::{Failure, HandlerId, ReplyTo, Serial};
 use partisan_proto::wire::Destination;
 use partisan_proto::{ChannelId, NodeId, Signal};
@@ -182,8 +182,8 @@ struct State {
     has_blocked_sender: bool,
     /// A fair mutex that queues the senders waiting for capacity. Allocated on first use.
     waiters: Option<Arc<tokio::sync::Mutex<()>>>,
-    /// The mailboxes of the processes to notify with [`Offer::ROOM`] when there is capacity.
-    offerers: Vec<Weak<MailboxQueue>>,
+    /// The forwarders that wait for capacity, with their own mailboxes.
+    offerers: Offerers<Weak<MailboxQueue>>,
 }
 
 impl State {
@@ -261,7 +261,7 @@ impl MailboxQueue {
             waits_for_signal: false,
             has_blocked_sender: false,
             waiters: None,
-            offerers: Vec::new(),
+            offerers: Offerers::NONE,
         });
 
         Self {
@@ -346,14 +346,16 @@ impl MailboxQueue {
         Ok(())
     }
 
-    /// Adds a signal, even if the mailbox is full.
-    pub(crate) fn push_signal(&self, signal: Signal) {
+    /// Adds a signal, even if the mailbox is full. Returns `false` if it is closed.
+    pub(crate) fn push_signal(&self, signal: Signal) -> bool {
         let mut state = self.state.lock();
-        if !state.admission.is_closed() {
+        let is_open = !state.admission.is_closed();
+        if is_open {
             state.append(Entry::Signal(Box::new(signal)));
             state.waits_for_signal = false;
         }
         self.wake(state);
+        is_open
     }
 
     /// Tells a subscribed process that it has missed broadcasts.
@@ -365,7 +367,7 @@ impl MailboxQueue {
         });
         let signal = Signal::report_missed(trailing, handler, count);
         drop(state);
-        signal.into_iter().for_each(|signal| self.push_signal(signal));
+        signal.into_iter().for_each(|signal| _ = self.push_signal(signal));
     }
 
     /// Wakes the receiver if it waits and there is an entry for it.
@@ -397,23 +399,9 @@ impl MailboxQueue {
         }
     }
 
-    /// Sends [`Offer::ROOM`] to `offerer` once this mailbox has capacity or is closed.
-    pub(super) fn notify_on_capacity(&self, offerer: &Arc<Self>) {
-        let mut state = self.state.lock();
-        let new = Arc::downgrade(offerer);
-        if state.admission.admits_local() {
-            drop(state);
-            return offerer.push_signal(Offer::ROOM);
-        }
-        state.offerers.retain(|other| other.strong_count() > 0 && !other.ptr_eq(&new));
-        state.offerers.push(new);
-        state.has_blocked_sender = true;
-    }
-
     fn on_room(&self) {
         self.room.notify_waiters();
-        let offerers = mem::take(&mut self.state.lock().offerers);
-        offerers.iter().filter_map(Weak::upgrade).for_each(|it| it.push_signal(Offer::ROOM));
+        self.wake_offerer();
     }
 
     /// Refills the receiver's batch. Returns `false` once the mailbox is closed and empty.

@@ -258,13 +258,20 @@ impl Mailboxes {
 
     /// Delivers a message that an actor forwards. Returns `false` if the mailbox is full.
     #[inline]
-    pub(crate) fn offer(&self, Offer { to, from, channel, payload, wake, .. }: Offer) -> bool {
+    pub(crate) fn offer(&self, offer: Offer) -> bool {
+        let Offer { to, from, channel, payload, wake, ends_turn, .. } = offer;
         let at = |serial| Destination::Process(ProcessAt { birth: self.birth(), serial });
+        if let Some(offerer) = wake.filter(|_| ends_turn) {
+            self.find(&at(to)).inspect(|mailbox| mailbox.end_turn(offerer));
+            return true;
+        }
         let Err(full) = self.deliver_local(PeerLane::local(from, channel), &at(to), payload) else {
             return true;
         };
-        if let Some(offerer) = wake.and_then(|serial| self.find(&at(serial))) {
-            full.notify_on_capacity(&offerer);
+        if let Some(process) = wake
+            && let Some(offerer) = self.find(&at(process))
+        {
+            full.add_offerer(process, &offerer);
         }
         false
     }

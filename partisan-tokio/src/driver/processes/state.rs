@@ -173,7 +173,7 @@ impl ProcessState {
         let mut expected = self.expected.lock();
         let Ok(known) = expected.as_mut() else { return };
         match signal.number().map(|number| known.remove(&number)) {
-            None | Some(Some(Expected::InMailbox)) => self.mailbox.push_signal(signal),
+            None | Some(Some(Expected::InMailbox)) => _ = self.mailbox.push_signal(signal),
             // The receiver may have been dropped.
             Some(Some(Expected::Here(sender))) => drop(sender.send(signal)),
             Some(None) => {}
