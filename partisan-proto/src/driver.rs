@@ -136,7 +136,10 @@ pub mod queues {
     //! The send queue of a connection, and backpressure on its senders.
 
     #[doc(hidden)]
-    pub use crate::connections::merging::PublicationMerger;
+    pub use crate::{
+        connections::merging::PublicationMerger,
+        types::usage::{USAGE_CHECK_INTERVAL, Usage, Verdict},
+    };
     #[doc(inline)]
     pub use crate::{
         connections::{

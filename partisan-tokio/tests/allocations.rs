@@ -1,5 +1,7 @@
 //! A node's memory use: plain messages do not allocate, and memory stays bounded under node churn.
 
+#[path = "allocations/bursts.rs"]
+mod bursts;
 #[path = "it/support/mod.rs"]
 mod support;
 
@@ -21,6 +23,7 @@ struct Counting;
 thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
     static BYTES: Cell<isize> = const { Cell::new(0) };
+    static LARGE_ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
     static LARGE_SHRINKS: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -28,6 +31,7 @@ thread_local! {
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        LARGE_ALLOCATIONS.set(LARGE_ALLOCATIONS.get() + u64::from(layout.size() >= LARGE));
         BYTES.set(BYTES.get().wrapping_add_unsigned(layout.size()));
         unsafe { System.alloc(layout) }
     }
@@ -40,6 +44,7 @@ unsafe impl GlobalAlloc for Counting {
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         BYTES.set(BYTES.get().wrapping_sub_unsigned(layout.size()).wrapping_add_unsigned(size));
+        LARGE_ALLOCATIONS.set(LARGE_ALLOCATIONS.get() + u64::from(size >= LARGE));
         LARGE_SHRINKS.set(LARGE_SHRINKS.get() + u64::from((LARGE..layout.size()).contains(&size)));
         unsafe { System.realloc(pointer, layout, size) }
     }

@@ -30,6 +30,7 @@ mod spec;
 pub(crate) mod sync;
 mod time;
 mod trace;
+pub(crate) mod usage;
 mod whole;
 
 pub use bounded::Bounded;

@@ -288,7 +288,7 @@ impl EventLoop {
 
         self.now = self.driver.clock();
         self.spawn_node_process();
-        self.start_inbox_timer();
+        self.start_mailbox_timers();
         self.settle();
 
         loop {
@@ -345,13 +345,16 @@ impl EventLoop {
         }
     }
 
-    /// Starts the timer after which an unopened inbox stops applying backpressure.
-    fn start_inbox_timer(&mut self) {
+    /// Starts the timer after which an unopened inbox stops applying backpressure, and the task that
+    /// shrinks mailboxes.
+    fn start_mailbox_timers(&mut self) {
         let mailboxes = Arc::clone(&self.driver.mailboxes);
         self.helpers.spawn(async move {
             sleep(INBOX_GRACE).await;
             mailboxes.abandon_inbox();
         });
+        let flow = Arc::clone(self.driver.mailboxes.flow());
+        self.helpers.spawn(async move { flow.oversized.run().await });
     }
 
     fn wake_at(&self) -> Option<tokio::time::Instant> {

@@ -91,6 +91,8 @@ impl ProcessHost {
             self.retry_blocked();
         } else if let Some(&(_, process)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
             self.dispatch(now, node, process, |it| it.poll());
+        } else if self.usage_check_at().is_some_and(|at| at <= now) {
+            self.check_usage(now);
         } else {
             return false;
         }

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::iter::from_fn;
 
 use super::mailbox_map::{Key, MailboxMap};
+use super::shrinking::Oversized;
 use super::{Head, HostEvent, HostOptions, ProcessHost};
 use crate::interface::{Delivery, Receivers, Signal};
 use crate::node::Node;
@@ -15,8 +16,12 @@ use crate::processes::mailbox::{
 };
 use crate::processes::{Actor, Addressee, Input, Offer};
 use crate::types::ordered::OrderedSet;
+use crate::types::usage::Usage;
 use crate::types::{HandlerId, Instant, ProcessId, ProcessName, ReplyTo, Serial};
 use crate::wire::Destination;
+
+/// A mailbox keeps the capacity for this many entries.
+const SMALL_MAILBOX: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct Mailboxes {
@@ -24,6 +29,7 @@ pub(super) struct Mailboxes {
     pub(super) all: MailboxMap,
     last_named: u64,
     pub(super) flow: FlowControl,
+    pub(super) oversized: Oversized,
     /// The blocked effects that are ready for a retry.
     pub(super) woken: VecDeque<Head>,
     /// The processes whose turn at the mailbox of another process has begun, each with that one.
@@ -40,6 +46,7 @@ pub(super) struct Mailbox {
     pub(super) admission: Admission,
     /// The first entry is never a revoked signal.
     entries: VecDeque<Entry>,
+    pub(super) usage: Usage<SMALL_MAILBOX>,
     /// The signals that were moved out of `entries` while the actor accepted only urgent ones.
     signals: SignalIndex,
     revoked: Revoked,
@@ -301,6 +308,7 @@ impl Mailboxes {
             all,
             last_named: 0,
             flow: FlowControl::new(options.overflow_bytes),
+            oversized: Oversized::default(),
             woken: VecDeque::new(),
             woken_offerers: VecDeque::new(),
             grace_until: has_inbox.then(|| now + INBOX_GRACE),
@@ -330,6 +338,7 @@ impl Mailboxes {
     fn remove(&mut self, key: Key) {
         if let Some(mut mailbox) = self.all.remove(key) {
             mailbox.admission.close(&mut self.flow);
+            self.oversized.mailboxes.remove(&key);
             self.woken_offerers.extend(from_fn(|| mailbox.next_offerer(key, &self.directory)));
             self.woken.extend(mailbox.senders.drain(..));
         }
@@ -378,6 +387,9 @@ impl Mailboxes {
         take: impl FnOnce(&mut Mailbox) -> Option<Entry>,
     ) -> Option<Entry> {
         let mailbox = self.all.get_mut(key)?;
+        if mailbox.usage.record(mailbox.len()) {
+            self.oversized.mailboxes.insert(key);
+        }
         let entry = take(mailbox)?;
         if let Some(bytes) = entry.bytes() {
             mailbox.admission.remove(bytes, &mut self.flow);
@@ -472,11 +484,21 @@ impl Mailbox {
             destination,
             admission,
             entries: VecDeque::new(),
+            usage: Usage::NONE,
             signals: SignalIndex::NONE,
             revoked: Revoked::NONE,
             senders: VecDeque::new(),
             offerers: Offerers::NONE,
         }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.entries.shrink_to_fit();
+        self.senders.shrink_to_fit();
     }
 
     /// Begins the turn of the next offerer, if there is room. Returns it with the mailbox's process.

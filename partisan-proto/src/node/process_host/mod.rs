@@ -42,6 +42,7 @@ mod life;
 mod mailbox_map;
 mod mailboxes;
 mod overview;
+mod shrinking;
 mod startup;
 #[cfg(test)]
 mod tests;
@@ -387,7 +388,8 @@ impl ProcessHost {
         let deadline = self.deadlines.first().map(|(at, _)| *at);
         let stop = self.stop.as_ref().map(Stop::wake_at);
         let startup = self.startup.as_ref().is_some_and(Startup::has_news).then_some(self.now);
-        [deadline, stop, startup, self.retry_at, self.mailboxes.grace_until]
+        let usage_check = self.usage_check_at().map(|at| at.max(self.now));
+        [deadline, stop, startup, usage_check, self.retry_at, self.mailboxes.grace_until]
             .into_iter()
             .flatten()
             .min()

@@ -5,16 +5,11 @@ use std::io::IoSlice;
 use bytes::Bytes;
 use partisan_proto::driver::queues::RecordFrame;
 use partisan_proto::wire::{self, AppHeader, CallFrame, Frame};
-use tokio::time::{Duration, Instant};
 
 /// Payloads of this many bytes or more are shared instead of copied.
 pub(crate) const MIN_SHARED_PAYLOAD: usize = 16 << 10;
 /// The maximum number of slices in one vectored write. Linux allows 1,024.
 pub(crate) const MAX_SLICES: usize = 64;
-/// The maximum capacity, in bytes, that a buffer retains while traffic is low.
-const MAX_IDLE_CAPACITY: usize = 256 << 10;
-/// A larger buffer is freed once its capacity has not been needed for this long.
-const SHRINK_DELAY: Duration = Duration::from_secs(1);
 
 /// A payload to be sent.
 #[derive(Clone, Copy, Debug)]
@@ -77,8 +72,6 @@ pub(crate) struct Batch {
     segment: usize,
     offset: usize,
     written: usize,
-    /// When `copied` last held more than [`MAX_IDLE_CAPACITY`] bytes.
-    last_large_at: Option<Instant>,
     /// The last frame, if it is a hello that offers TLS.
     pub(crate) hello: Option<Box<wire::Hello>>,
     records: RecordFrame,
@@ -191,18 +184,18 @@ impl Batch {
         self.frames as usize
     }
 
-    /// Empties the batch. Frees a large buffer that no batch has needed for a while, so that a busy
-    /// connection keeps its buffer and an idle one does not.
-    pub(crate) fn clear(&mut self) {
-        if self.copied.capacity() > MAX_IDLE_CAPACITY {
-            let now = Instant::now();
-            if self.copied.len() > MAX_IDLE_CAPACITY {
-                self.last_large_at = Some(now);
-            } else if self.last_large_at.is_none_or(|at| now - at > SHRINK_DELAY) {
-                self.copied = Vec::new();
-            }
-        }
+    /// The bytes in the batch's own buffer.
+    pub(crate) const fn copied_bytes(&self) -> usize {
+        self.copied.len()
+    }
 
+    pub(crate) fn shrink(&mut self) {
+        self.copied.shrink_to_fit();
+        self.shared.shrink_to_fit();
+    }
+
+    /// Empties the batch, and keeps its capacity.
+    pub(crate) fn clear(&mut self) {
         self.copied.clear();
         self.shared.clear();
         self.shared_bytes = 0;
@@ -368,21 +361,6 @@ mod tests {
         expected.put_app(&a, Payload::Borrowed(b"7"));
 
         assert_eq!((joined.frames(), written(&mut joined, 97)), (6, written(&mut expected, 97)));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_busy_batch_keeps_its_buffer_and_an_idle_one_frees_it() {
-        let long = vec![7; 2 * MAX_IDLE_CAPACITY];
-        let mut batch = Batch::default();
-        batch.put_app(&AppHeader::default(), Payload::Borrowed(&long));
-
-        batch.clear();
-        batch.clear();
-        assert!(batch.copied.capacity() >= long.len(), "the next burst needs it");
-
-        tokio::time::advance(SHRINK_DELAY + Duration::from_millis(1)).await;
-        batch.clear();
-        assert_eq!(batch.copied.capacity(), 0);
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod read_buffer;
 mod reader;
 mod runs;
 mod serve;
+mod usage_timer;
 mod writer;
 
 pub(crate) use batch::{MIN_SHARED_PAYLOAD, Payload};

@@ -314,6 +314,13 @@ impl Queue {
         true
     }
 
+    /// Frees the spare capacity of the batches that senders fill.
+    pub(crate) fn shrink(&self) {
+        let mut state = self.state.lock();
+        state.control.shrink();
+        state.app.shrink();
+    }
+
     /// Waits until there is capacity for process signals, or until the connection closes.
     pub(crate) async fn wait_for_signal_capacity(&self) {
         loop {

@@ -94,6 +94,11 @@ impl ReadBuffer {
         }
     }
 
+    /// Frees all memory except that of the bytes that are not decoded yet.
+    pub(super) fn shrink(&mut self) {
+        *self = Self { bytes: BytesMut::from(&self.bytes[..]), ..Self::new(self.is_aligned) };
+    }
+
     /// Provides capacity for `more` bytes after the buffered ones, in memory that no message uses.
     fn renew(&mut self, more: usize) {
         let buffered = self.bytes.len();
@@ -220,6 +225,18 @@ mod tests {
         buffer.on_read(10, true);
         assert!(!buffer.spares.is_empty());
         buffer.on_read(10, false);
+        assert!(buffer.spares.is_empty());
+    }
+
+    #[test]
+    fn shrinking_keeps_only_the_start_of_the_next_frame() {
+        let mut buffer = ReadBuffer::new(true);
+        let _messages = (read(&mut buffer), read(&mut buffer));
+        buffer.reserve_for_read(0, 100 * CHUNK, true);
+        buffer.bytes.put_slice(b"start");
+
+        buffer.shrink();
+        assert_eq!((&buffer.bytes[..], buffer.bytes.capacity()), (&b"start"[..], 5));
         assert!(buffer.spares.is_empty());
     }
 

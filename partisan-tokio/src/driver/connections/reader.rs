@@ -32,6 +32,7 @@ use tokio::time::{Duration, Instant, Sleep, sleep_until};
 use super::pipelining::Pipeline;
 use super::read_buffer::{MAX_SPARES, ReadBuffer};
 use super::runs::{forward_batch, forward_broadcasts, forward_run, take_broadcasts, take_run};
+use super::usage_timer::UsageTimer;
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
 use crate::driver::messaging::mailbox::MailboxQueue;
@@ -46,6 +47,7 @@ const LONG_BURST: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct Reader {
     buffer: ReadBuffer,
+    usage: UsageTimer,
     /// What has arrived since the reader last had to wait for the socket.
     burst: Burst,
     /// Complete frames that are not decoded yet.
@@ -105,6 +107,7 @@ impl Reader {
     pub(crate) fn new(is_aligned: bool) -> Self {
         Self {
             buffer: ReadBuffer::new(is_aligned),
+            usage: UsageTimer::default(),
             burst: Burst::default(),
             frames: Frames::default(),
             arrived: VecDeque::new(),
@@ -148,17 +151,21 @@ impl Reader {
                 tokio::task::yield_now().await;
             }
 
-            self.buffer.reserve_for_read(missing, driver.limits.read_chunk, established);
+            let reserve = |buffer: &mut ReadBuffer| {
+                buffer.reserve_for_read(missing, driver.limits.read_chunk, established);
+            };
+            reserve(&mut self.buffer);
             let within_frame = !self.buffer.bytes.is_empty();
             let read = match self.read_ahead(connection, from, driver).await? {
                 Poll::Ready(read) => read,
-                Poll::Pending => self.read(from).await,
+                Poll::Pending => self.read(from, reserve).await,
             };
             match read {
                 Ok(0) => return Err(CloseReason::ClosedByPeer),
                 Ok(count) => {
                     connection.received.add_bytes(count);
                     self.buffer.on_read(count, within_frame);
+                    self.usage.record(self.buffer.bytes.len());
                     driver.operations.after_step().await;
                 }
                 Err(error) => return Err(close_reason(&error)),
@@ -186,16 +193,33 @@ impl Reader {
     }
 
     /// Reads once. Having to wait ends the burst, because the receivers can run in the meantime.
-    async fn read(&mut self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
-        let mut reading = pin!(from.read_buf(&mut self.buffer.bytes));
+    /// If the buffer shrinks during the wait, `reserve` prepares it for the read again.
+    async fn read(
+        &mut self,
+        from: &mut (impl AsyncRead + Unpin),
+        reserve: impl Fn(&mut ReadBuffer),
+    ) -> io::Result<usize> {
         poll_fn(|context| {
-            let polled = reading.as_mut().poll(context);
+            let polled = pin!(from.read_buf(&mut self.buffer.bytes)).poll(context);
             if polled.is_pending() {
                 self.burst = Burst::default();
+                if self.usage.must_shrink(self.buffer.bytes.len(), context) {
+                    self.shrink();
+                    reserve(&mut self.buffer);
+                }
             }
             polled
         })
         .await
+    }
+
+    /// Frees the spare capacity. All complete frames are delivered while the reader waits for more.
+    #[cold]
+    fn shrink(&mut self) {
+        debug_assert!(self.publications.is_empty());
+        self.buffer.shrink();
+        self.arrived.shrink_to_fit();
+        self.publications = PublicationMerger::default();
     }
 
     /// Takes the peer's hello for the TLS upgrade. Fails if any plaintext has followed it.

@@ -3,12 +3,13 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::mem;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 
 use partisan_proto::wire::Hello;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::batch::{Batch, MAX_SLICES};
+use super::usage_timer::UsageTimer;
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
 use crate::types::scheduling::yield_once;
@@ -21,6 +22,8 @@ const MAX_SINGLE_FRAME_BATCHES: u8 = 16;
 pub(crate) struct Writer {
     control: Batch,
     app: Batch,
+    /// The usage of these batches and of those in the queue, with which they trade places.
+    usage: UsageTimer,
     /// How many frames the last batch had.
     last_frames: usize,
     /// How many single-frame batches were written since the writer last yielded.
@@ -66,7 +69,7 @@ impl Writer {
             if mem::take(&mut self.is_tls_due) {
                 return Ok(());
             }
-            connection.queue.ready().await;
+            self.wait_for_frames(connection).await;
 
             // Yield so that concurrent senders can fill the batch. With a single sender, yield only
             // rarely, because it has nothing to add and the yield would only increase its latency.
@@ -80,6 +83,20 @@ impl Writer {
                 yield_once().await;
             }
         }
+    }
+
+    /// Waits until the queue may have frames again, and shrinks the batches if that is due meanwhile.
+    async fn wait_for_frames(&mut self, connection: &Connection) {
+        let mut ready = pin!(connection.queue.ready());
+        poll_fn(|context| {
+            if self.usage.must_shrink(0, context) {
+                self.control.shrink();
+                self.app.shrink();
+                connection.queue.shrink();
+            }
+            ready.as_mut().poll(context)
+        })
+        .await;
     }
 
     /// Writes all queued frames, but stops after a hello that starts the TLS upgrade.
@@ -101,14 +118,10 @@ impl Writer {
             let bytes = self.control.bytes() + self.app.bytes();
             self.last_frames = self.control.frames() + self.app.frames();
             connection.sent.add(bytes, self.last_frames);
+            self.usage.record(self.control.copied_bytes().max(self.app.copied_bytes()));
             if let Some(hello) = self.control.hello.take() {
                 self.is_tls_due = hello.begins_tls();
                 self.hello = Some(hello);
-            }
-            if self.app.is_empty() {
-                // Only control frames were sent. Clearing frees a large buffer that an earlier
-                // burst left.
-                self.app.clear();
             }
         }
     }

@@ -9,6 +9,7 @@ mod flow;
 mod offerers;
 mod overview;
 mod runs;
+mod shrinking;
 mod signals;
 
 pub(crate) use entry::{Entry, Taken};
@@ -27,6 +28,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 use parking_lot::MutexGuard;
 use partisan_proto::driver::mailbox::{Admission, Arrival, Offerers};
+use partisan_proto::driver::queues::Usage;
 use partisan_proto::driver::services::DirectDelivery;
 use partisan_proto::types::{Failure, HandlerId, ReplyTo, Serial};
 use partisan_proto::wire::Destination;
@@ -39,8 +41,8 @@ use crate::driver::messaging::mailboxes::{Arrived, Mailboxes};
 use crate::types::scheduling::{poll_pace, poll_unit};
 use crate::types::sync::Mutex;
 
-/// The capacity from which mailboxes grow by different amounts, once.
-const STAGGERED_CAPACITY: usize = 8;
+/// The capacity that a buffer may keep. From there, mailboxes grow by different amounts, once.
+const SMALL_CAPACITY: usize = 8;
 
 /// A message from a node of the cluster, possibly from this node itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,7 +170,10 @@ pub(crate) struct MailboxQueue {
 #[derive(Debug)]
 struct State {
     entries: VecDeque<Entry>,
-    /// Below [`STAGGERED_CAPACITY`], and different for processes that were spawned in a row.
+    /// An empty buffer: the second large one, or the receiver's small one while it has a large one.
+    spare: VecDeque<Entry>,
+    usage: Usage<SMALL_CAPACITY>,
+    /// Below [`SMALL_CAPACITY`], and different for processes that were spawned in a row.
     stagger: u8,
     /// The additional publications in `entries`: a run of `n` is one entry, and adds `n - 1` here.
     in_runs: usize,
@@ -203,7 +208,7 @@ impl State {
             0 => self.entries.reserve_exact(1),
             // The members of a group fill their mailboxes in step. If all doubled from the same size,
             // one message would reallocate them all, and keep its forwarder's thread for long.
-            STAGGERED_CAPACITY => self.entries.reserve_exact(1 + usize::from(self.stagger)),
+            SMALL_CAPACITY => self.entries.reserve_exact(1 + usize::from(self.stagger)),
             _ => self.entries.reserve(1),
         }
     }
@@ -254,7 +259,9 @@ impl MailboxQueue {
     ) -> Self {
         let state = Mutex::new(State {
             entries: VecDeque::new(),
-            stagger: owner.map_or(0, |owner| (owner.0 % STAGGERED_CAPACITY as u64) as u8),
+            spare: VecDeque::new(),
+            usage: Usage::NONE,
+            stagger: owner.map_or(0, |owner| (owner.0 % SMALL_CAPACITY as u64) as u8),
             in_runs: 0,
             admission,
             receiver: None,
@@ -407,7 +414,7 @@ impl MailboxQueue {
     /// Refills the receiver's batch. Returns `false` once the mailbox is closed and empty.
     #[inline]
     pub(crate) fn poll_refill(
-        &self,
+        self: &Arc<Self>,
         prefetched: &mut VecDeque<Entry>,
         held: Load,
         cx: &mut Context<'_>,
@@ -426,13 +433,14 @@ impl MailboxQueue {
     /// `receiver` to be woken by the next one. `held` is the load of the inputs that the receiver
     /// has skipped, which still count against the mailbox's limits.
     pub(crate) fn take(
-        &self,
+        self: &Arc<Self>,
         prefetched: &mut VecDeque<Entry>,
         held: Load,
         receiver: Option<&Waker>,
     ) -> Taken {
         let mut state = self.state.lock();
-        mem::swap(&mut state.entries, prefetched);
+        self.record_usage(&mut state);
+        state.move_entries(prefetched);
         self.set_prefetched(prefetched.len());
         self.prefetched_in_runs.store(mem::take(&mut state.in_runs), Ordering::Relaxed);
         state.waits_for_signal = false;
@@ -460,8 +468,10 @@ impl MailboxQueue {
     }
 
     /// Removes the entries that must not be received any more.
-    pub(crate) fn retain(&self, keep: impl Fn(&Entry) -> bool) {
-        self.state.lock().entries.retain(keep);
+    pub(crate) fn retain(self: &Arc<Self>, keep: impl Fn(&Entry) -> bool) {
+        let mut state = self.state.lock();
+        self.record_usage(&mut state);
+        state.entries.retain(keep);
     }
 
     fn give_back(&self, prefetched: VecDeque<Entry>) {
@@ -518,7 +528,7 @@ mod tests {
 
     #[test]
     fn mailboxes_that_fill_in_step_grow_at_different_entries() {
-        let mailboxes = (0..STAGGERED_CAPACITY as u64)
+        let mailboxes = (0..SMALL_CAPACITY as u64)
             .map(|serial| MailboxQueue::new(Some(Serial(serial)), (1, 1), Arc::default()));
         let mut growths = Vec::new();
         for mailbox in mailboxes {
@@ -526,7 +536,7 @@ mod tests {
                 let capacity = mailbox.state.lock().entries.capacity();
                 mailbox.push_signal(Signal::Timer { number, payload: Bytes::new() });
                 let grown = mailbox.state.lock().entries.capacity();
-                if grown > capacity && capacity > STAGGERED_CAPACITY {
+                if grown > capacity && capacity > SMALL_CAPACITY {
                     assert_eq!(grown, 2 * capacity);
                     growths.push(number);
                 }

@@ -6,14 +6,16 @@ use partisan_proto::Event;
 use partisan_proto::driver::mailbox::{FlowControl, SharedFlow};
 use tokio::sync::mpsc;
 
+use super::shrinking::Oversized;
 use crate::types::sync::Mutex;
 
-/// The flow control state that all mailboxes and subscriptions of a node share.
+/// The state that all mailboxes and subscriptions of a node share, to bound their memory.
 #[derive(Debug, Default)]
 pub(crate) struct NodeFlow {
     control: Mutex<FlowControl>,
     /// Each time a mailbox fills up, it sends two events for each peer: full, then ready.
     events: OnceLock<mpsc::UnboundedSender<Event>>,
+    pub(crate) oversized: Oversized,
 }
 
 impl NodeFlow {

@@ -13,6 +13,7 @@ use partisan_proto::driver::host::Directory;
 use partisan_proto::processes::overview::{Mailboxes, Receiver};
 
 use super::runs::message;
+use super::shrinking::is_large;
 use super::{Entry, MailboxQueue};
 
 /// A receiver with more entries than this publishes its count only at multiples of it, because each
@@ -22,7 +23,7 @@ const STEP: usize = 16;
 impl MailboxQueue {
     /// Pops the next entry of the receiver's batch. A run is returned one message at a time.
     #[inline]
-    pub(crate) fn pop(&self, prefetched: &mut VecDeque<Entry>) -> Option<Entry> {
+    pub(crate) fn pop(self: &Arc<Self>, prefetched: &mut VecDeque<Entry>) -> Option<Entry> {
         match self
             .pop_event(prefetched, |from, event, memory| message(from, memory.slice_ref(event)))
         {
@@ -32,10 +33,13 @@ impl MailboxQueue {
     }
 
     #[inline]
-    pub(super) fn pop_entry(&self, prefetched: &mut VecDeque<Entry>) -> Option<Entry> {
+    pub(super) fn pop_entry(self: &Arc<Self>, prefetched: &mut VecDeque<Entry>) -> Option<Entry> {
         let entry = prefetched.pop_front()?;
         if prefetched.len() < STEP || prefetched.len().is_multiple_of(STEP) {
             self.set_prefetched(prefetched.len());
+            if prefetched.is_empty() && is_large(prefetched) {
+                self.take_back(prefetched);
+            }
         }
         Some(entry)
     }

@@ -61,7 +61,7 @@ impl MailboxQueue {
     /// sender, the publication, and the buffer that contains it.
     #[inline]
     pub(crate) fn pop_event<T>(
-        &self,
+        self: &Arc<Self>,
         prefetched: &mut VecDeque<Entry>,
         read: impl FnOnce((NodeId, ChannelId), &[u8], &Bytes) -> T,
     ) -> Option<T> {
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_receiver_is_idle_only_after_polling_an_empty_queue() {
-        let queue = MailboxQueue::new(None, (8, 8), Arc::default());
+        let queue = Arc::new(MailboxQueue::new(None, (8, 8), Arc::default()));
         let take = || queue.take(&mut VecDeque::new(), Load::default(), Some(Waker::noop()));
 
         take();

@@ -1,6 +1,7 @@
 //! Lets an actor that is at capacity receive urgent signals while its other inputs stay queued.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use partisan_proto::driver::host::{Queued, SignalIndex};
@@ -13,7 +14,7 @@ impl MailboxQueue {
     /// Moves the signals of `prefetched` and of the mailbox into `signals`, and waits until one of
     /// them may overtake the work. Returns `false` if there is none and the mailbox is closed.
     pub(crate) fn poll_urgent(
-        &self,
+        self: &Arc<Self>,
         actor: &dyn Actor,
         prefetched: &mut VecDeque<Entry>,
         signals: &mut SignalIndex,
@@ -21,6 +22,7 @@ impl MailboxQueue {
         cx: &mut Context<'_>,
     ) -> Poll<bool> {
         let mut state = self.state.lock();
+        self.record_usage(&mut state);
         signals.scan([prefetched, &mut state.entries], revoked);
 
         let has_urgent = signals.urgent(actor).is_some();
@@ -46,7 +48,6 @@ impl<'a> From<&'a Entry> for Queued<'a> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::task::{Wake, Waker};
 
@@ -73,7 +74,7 @@ mod tests {
 
     #[test]
     fn an_actor_at_capacity_is_woken_by_a_signal_but_not_by_a_message() {
-        let mailbox = MailboxQueue::new(None, (9, 9), Arc::default());
+        let mailbox = Arc::new(MailboxQueue::new(None, (9, 9), Arc::default()));
         let actor = Arc::<Sleeper>::default();
         let waker = Waker::from(Arc::clone(&actor));
         let mut prefetched = VecDeque::new();

@@ -1,0 +1,40 @@
+//! Frees the capacity that bursts have left in a host's mailboxes, when their [`Usage`] says so.
+//!
+//! [`Usage`]: crate::types::usage::Usage
+
+use super::ProcessHost;
+use super::mailbox_map::Key;
+use crate::types::Instant;
+use crate::types::ordered::OrderedSet;
+use crate::types::usage::{USAGE_CHECK_INTERVAL, Verdict};
+
+/// The mailboxes whose usage is checked, and the time of the next check.
+#[derive(Debug, Default)]
+pub(super) struct Oversized {
+    pub(super) mailboxes: OrderedSet<Key>,
+    /// This passes unnoticed while there is nothing to check. The first check then comes at once,
+    /// which is harmless because it only begins an interval.
+    check_at: Instant,
+}
+
+impl ProcessHost {
+    #[inline]
+    pub(super) fn usage_check_at(&self) -> Option<Instant> {
+        let Oversized { mailboxes, check_at } = &self.mailboxes.oversized;
+        (!mailboxes.is_empty()).then_some(*check_at)
+    }
+
+    #[cold]
+    pub(super) fn check_usage(&mut self, now: Instant) {
+        let Oversized { mailboxes, check_at } = &mut self.mailboxes.oversized;
+        *check_at = now + USAGE_CHECK_INTERVAL;
+        mailboxes.retain(|key| {
+            let Some(mailbox) = self.mailboxes.all.get_mut(*key) else { return false };
+            let verdict = mailbox.usage.check(mailbox.len());
+            if verdict == Verdict::Shrink {
+                mailbox.shrink();
+            }
+            verdict == Verdict::Wait
+        });
+    }
+}

@@ -1,0 +1,126 @@
+//! The memory of a burst serves the next bursts, and returns once they have ended.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use partisan_proto::endpoint::Network;
+use partisan_tokio::{Node, Process, SendOptions};
+
+use crate::support::{me, pass, simulated_pair, start_simulated};
+use crate::{BYTES, LARGE_ALLOCATIONS};
+
+const BURST: usize = 5_000;
+/// The longest time until a buffer shrinks, and a little more.
+const QUIET: Duration = Duration::from_secs(95);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Asserts that most of what `burst` leaves behind stays for a while, and is then freed without any
+/// further traffic.
+async fn assert_memory_returns(burst: impl Future<Output = ()>) {
+    let before = BYTES.get();
+    burst.await;
+    pass(55 * SECOND).await;
+    let kept = BYTES.get() - before;
+    pass(QUIET - 55 * SECOND).await;
+    let left = BYTES.get() - before;
+    assert!(kept > 50_000 && left < kept / 4, "{kept} bytes, and later {left}");
+}
+
+/// As [`assert_memory_returns`], for an endpoint.
+fn assert_endpoint_memory_returns(network: &mut Network, burst: impl FnOnce(&mut Network)) {
+    let before = BYTES.get();
+    burst(network);
+    network.run_for(55 * SECOND);
+    network.events(0);
+    let kept = BYTES.get() - before;
+    network.run_for(QUIET - 55 * SECOND);
+    let left = BYTES.get() - before;
+    assert!(kept > 50_000 && left < kept / 4, "{kept} bytes, and later {left}");
+}
+
+fn endpoint() -> Network {
+    let mut network = Network::default();
+    network.start(|_| {}).unwrap();
+    network
+}
+
+async fn fill(node: &Node, process: &Process) {
+    for _ in 0..BURST {
+        node.send_to(process.id(), &(), &SendOptions::default()).await.unwrap();
+    }
+}
+
+/// Receives a burst, and does not ask for another input.
+async fn drain(process: &mut Process) {
+    for _ in 0..BURST {
+        process.receive().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mailbox_shrinks_although_its_receiver_never_runs_again() {
+    let node = start_simulated("a@host").await;
+    let mut process = me(&node).await;
+    assert_memory_returns(async {
+        fill(&node, &process).await;
+        drain(&mut process).await;
+    })
+    .await;
+}
+
+#[test]
+fn the_mailbox_of_an_endpoint_shrinks() {
+    let mut network = endpoint();
+    let now = network.now();
+    let process = network[0].attach(now, Default::default()).unwrap();
+    assert_endpoint_memory_returns(&mut network, |network| {
+        for _ in 0..BURST {
+            network[0].act(now, process, |cx| cx.send(&process.into(), Bytes::new())).unwrap();
+        }
+        assert_eq!(std::iter::from_fn(|| network[0].receive(process)).count(), BURST);
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_buffers_of_a_lane_shrink_with_and_without_further_traffic() {
+    let (a, b) = simulated_pair().await;
+    let mut inbox = b.inbox().unwrap();
+    let options = SendOptions::default();
+    let page = "x".repeat(10_000);
+    // The writer copies many short messages, and the reader collects a long one.
+    assert_memory_returns(async {
+        for _ in 0..80 {
+            a.send(b.id(), &page, &options).await.unwrap();
+        }
+        for _ in 0..80 {
+            inbox.recv().await.unwrap();
+        }
+    })
+    .await;
+
+    let before = BYTES.get();
+    a.send_bytes(b.id(), vec![7; 5 << 20].into(), &options).await.unwrap();
+    inbox.recv().await.unwrap();
+    assert!(BYTES.get() - before > 5 << 20);
+    for _ in 0..QUIET.as_secs() {
+        a.send(b.id(), &page, &options).await.unwrap();
+        assert_eq!(inbox.recv().await.unwrap().decode::<String>().unwrap(), page);
+        pass(SECOND).await;
+    }
+    assert!(BYTES.get() - before < 500_000, "{} bytes", BYTES.get() - before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn bursts_that_recur_reuse_their_mailbox() {
+    let node = start_simulated("a@host").await;
+    let mut process = me(&node).await;
+    let mut allocations = Vec::new();
+    for _ in 0..12 {
+        fill(&node, &process).await;
+        drain(&mut process).await;
+        allocations.push(LARGE_ALLOCATIONS.get());
+        pass(20 * SECOND).await;
+    }
+    // Each of the two buffers grows once.
+    assert_eq!(allocations[1], allocations[11]);
+}
