@@ -9,6 +9,7 @@ use bytes::Bytes;
 use crate::interface::{Answer, Notification, Question, QuestionId};
 use crate::node::readiness::DiscoveryId;
 use crate::processes::behaviour::Report;
+use crate::types::ordered::OrderedSet;
 use crate::types::{
     Address, CommandError, ConnectionId, Duration, ExitReason, HandlerId, ProcessId, Ticket,
 };
@@ -110,11 +111,14 @@ pub(super) struct Events {
     max: usize,
     /// How many events were dropped after the last one in the queue.
     missed: u64,
+    /// The processes that have an [`EndpointEvent::Inputs`] in the queue. Only a queue at its limit
+    /// needs them, so they are collected then, and forgotten with the next event that leaves.
+    readable: Option<OrderedSet<ProcessId>>,
 }
 
 impl Events {
     pub(super) const fn new(max: usize) -> Self {
-        Self { queue: VecDeque::new(), max, missed: 0 }
+        Self { queue: VecDeque::new(), max, missed: 0, readable: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -131,7 +135,12 @@ impl Events {
     /// Adds a readiness event, such as `Messages` or `Writable`. Once the queue is at its limit,
     /// duplicates are coalesced.
     pub(super) fn announce(&mut self, event: EndpointEvent) {
-        if self.queue.len() < self.max || !self.queue.iter().rev().any(|other| *other == event) {
+        let is_new = match event {
+            _ if self.queue.len() < self.max => true,
+            EndpointEvent::Inputs(process) => self.readable_processes().insert(process),
+            _ => !self.queue.iter().rev().any(|other| *other == event),
+        };
+        if is_new {
             self.push(event);
         }
     }
@@ -145,7 +154,18 @@ impl Events {
     }
 
     pub(super) fn pop(&mut self) -> Option<EndpointEvent> {
+        self.readable = None;
         self.queue.pop_front().or_else(|| self.take_missed())
+    }
+
+    fn readable_processes(&mut self) -> &mut OrderedSet<ProcessId> {
+        self.readable.get_or_insert_with(|| {
+            let processes = self.queue.iter().filter_map(|event| match event {
+                EndpointEvent::Inputs(process) => Some(*process),
+                _ => None,
+            });
+            processes.collect()
+        })
     }
 
     fn take_missed(&mut self) -> Option<EndpointEvent> {
@@ -155,8 +175,20 @@ impl Events {
 
 #[cfg(test)]
 mod tests {
-    use super::EndpointEvent::{Missed, NotEncrypting, Writable};
+    use super::EndpointEvent::{Inputs, Missed, NotEncrypting, Writable};
     use super::*;
+    use crate::processes::testing::process;
+
+    #[test]
+    fn a_queue_at_its_limit_announces_a_process_again_only_after_its_event_has_left() {
+        let inputs = |serial| Inputs(process(1, serial));
+        let mut events = Events::new(1);
+        [1, 2, 1, 2].into_iter().for_each(|serial| events.announce(inputs(serial)));
+        assert_eq!(events.pop(), Some(inputs(1)));
+
+        [2, 1].into_iter().for_each(|serial| events.announce(inputs(serial)));
+        assert!(core::iter::from_fn(|| events.pop()).eq([2, 1].map(inputs)));
+    }
 
     #[test]
     fn overflow_is_reported_as_missed_in_order_and_mandatory_events_are_kept() {

@@ -109,9 +109,9 @@ impl SharedFlow for FlowControl {
 pub(super) struct Backpressure {
     /// The share of the mailbox in the overflow of the node, in bytes.
     overflow: usize,
-    /// The senders that this mailbox has paused. A process may have several names, and therefore
-    /// several receiver IDs.
-    paused: Vec<(Sender, ReceiverId)>,
+    /// The senders that this mailbox has paused, each with its place in their order. A process may
+    /// have several names, and therefore several receiver IDs.
+    paused: OrderedMap<(NodeId, ReceiverId), (usize, Sender)>,
 }
 
 impl Backpressure {
@@ -134,12 +134,11 @@ impl Backpressure {
         let node = sender.node;
         // An entry from an earlier session is replaced, and the new session is asked to pause
         // again.
-        let known =
-            self.paused.iter_mut().find(|(paused, by)| (paused.node, *by) == (node, receiver));
-        let before = known.map(|(known, _)| mem::replace(known, sender));
+        let known = self.paused.get_mut(&(node, receiver));
+        let before = known.map(|(_, known)| mem::replace(known, sender));
         flow.with(|flow| {
             if before.is_none() {
-                self.paused.push((sender, receiver));
+                self.paused.insert((node, receiver), (self.paused.len(), sender));
                 *flow.pause_counts.entry((node, receiver)).or_default() += 1;
             }
             if before != Some(sender) {
@@ -149,12 +148,13 @@ impl Backpressure {
         })
     }
 
-    /// Resumes all paused senders.
+    /// Resumes all paused senders, in the order in which they were paused.
     #[inline]
     pub(super) fn resume(&mut self, flow: &mut impl SharedFlow) {
         if !self.paused.is_empty() {
-            let paused = mem::take(&mut self.paused).into_iter();
-            flow.with(|flow| paused.for_each(|(sender, to)| flow.release(sender.node, to)));
+            let mut paused = Vec::from_iter(mem::take(&mut self.paused));
+            paused.sort_unstable_by_key(|(_, (place, _))| *place);
+            flow.with(|flow| paused.into_iter().for_each(|((node, to), _)| flow.release(node, to)));
         }
     }
 }

@@ -390,8 +390,9 @@ impl Processes {
             }
             // A cumulative acknowledgment: drop the signals up to this sequence number.
             ProcessMessage::Handled { series, place } => {
-                let mut lanes = self.order.sent.iter_mut();
-                let found = lanes.find(|((to, _), sent)| *to == node && sent.number == series);
+                let [first, last] = [0, u64::MAX].map(|id| (node, ConnectionId::from_u64(id)));
+                let mut lanes = self.order.sent.range_mut(first..=last);
+                let found = lanes.find(|(_, sent)| sent.number == series);
                 if let Some((_, sent)) = found {
                     let acked = place.saturating_sub(sent.acked).min(sent.unacked.len() as u64);
                     sent.unacked.drain(..acked as usize);
