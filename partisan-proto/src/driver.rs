@@ -138,7 +138,7 @@ pub mod queues {
     #[doc(hidden)]
     pub use crate::{
         connections::merging::PublicationMerger,
-        types::usage::{USAGE_CHECK_INTERVAL, Usage, Verdict},
+        types::usage::{TimedUsage, USAGE_CHECK_INTERVAL, Usage, Verdict},
     };
     #[doc(inline)]
     pub use crate::{

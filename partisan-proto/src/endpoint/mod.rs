@@ -197,6 +197,7 @@ use crate::services::client::Downs;
 use crate::services::keyed::SharedLimits;
 use crate::services::leases::{Clocks, LeaseOptions};
 use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::usage::TimedUsage;
 use crate::types::{
     CommandError, ConfigError, ConnectionId, HandlerId, Incarnation, Instant, NodeId, NodeSpec,
     Serial, Ticket,
@@ -227,6 +228,8 @@ pub struct Endpoint {
     events: Events,
     store: Store,
     turns: Turns,
+    /// The usage of `out` and `events`.
+    usage: TimedUsage,
     /// The application has freed capacity at a receiver since the last turn.
     has_freed_capacity: bool,
     /// Whether a subscription was full when the node was last told, or has become so since.
@@ -332,6 +335,7 @@ impl Endpoint {
             events: Events::new(limits.events),
             store,
             turns: Turns::new(options.waker),
+            usage: TimedUsage::default(),
             has_freed_capacity: false,
             has_full_subscriber: false,
             connections: OrderedMap::new(),
@@ -375,6 +379,7 @@ impl Endpoint {
     /// While an event is queued, [`Endpoint::wake_at`] returns the current time, so a loop that
     /// does not drain the events never sleeps.
     pub fn poll_event(&mut self) -> Option<EndpointEvent> {
+        self.usage.record(self.events.len());
         self.events.pop()
     }
 
@@ -399,6 +404,7 @@ impl Endpoint {
             self.senders.wake_at,
             self.group_sends.wake_at(),
             self.requests.wake_at(),
+            self.usage.wake_at(),
         ];
 
         let admission_deadlines =
@@ -567,6 +573,7 @@ impl Endpoint {
         loop {
             if !self.out.actions.is_empty() {
                 let mut actions = mem::take(&mut self.out.actions);
+                self.usage.record(actions.len());
                 actions.drain(..).for_each(|action| self.perform(action));
                 self.out.actions = actions;
             }

@@ -125,6 +125,14 @@ impl Events {
         self.queue.is_empty() && self.missed == 0
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.queue.len()
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.queue.shrink_to_fit();
+    }
+
     /// Adds an event that must not be dropped. Each such event results from a call by the
     /// application, which bounds their number.
     pub(super) fn push(&mut self, event: EndpointEvent) {

@@ -139,6 +139,10 @@ impl Endpoint {
         self.expire_connections();
         self.release_delayed_frames();
         self.poll_discoveries();
+        if self.usage.must_shrink(self.now) {
+            self.out.shrink_to_fit();
+            self.events.shrink();
+        }
         self.run_to_completion();
 
         // Start a new round of polling the waiting actors, unless one is still in progress.

@@ -148,3 +148,12 @@ pub struct Outbox {
     /// The queue lives here so that all nodes of a driver can share one allocation.
     pub(crate) changes: VecDeque<Change>,
 }
+
+impl Outbox {
+    /// Frees the spare capacity.
+    #[doc(hidden)]
+    pub fn shrink_to_fit(&mut self) {
+        self.actions.shrink_to_fit();
+        self.changes.shrink_to_fit();
+    }
+}

@@ -6,7 +6,7 @@
 //!
 //! The rule counts items and never reads a capacity, so a run is the same on every target.
 
-use super::Duration;
+use super::{Duration, Instant};
 
 /// The time between two calls of [`Usage::check`].
 #[doc(hidden)]
@@ -15,6 +15,8 @@ pub const USAGE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const QUIET_INTERVALS: u8 = 2;
 /// A buffer is in use while it holds at least one part in this many of its high-water mark.
 const PARTS: usize = 4;
+/// Queues with a [`TimedUsage`] keep the capacity for this many items.
+const SMALL_QUEUE: usize = 4_096;
 
 /// How much of a buffer has been used. One that never holds more than `SMALL` items stays as it is.
 #[derive(Clone, Copy, Debug, Default)]
@@ -94,6 +96,41 @@ impl<const SMALL: usize> Usage<SMALL> {
     }
 }
 
+/// The [`Usage`] of queues that their owner keeps draining, with the time of the next check.
+#[derive(Clone, Copy, Debug, Default)]
+#[doc(hidden)]
+pub struct TimedUsage {
+    usage: Usage<SMALL_QUEUE>,
+    /// This passes unnoticed while the queues are small. The first check then comes at once, which
+    /// is harmless because it only begins an interval.
+    check_at: Instant,
+}
+
+impl TimedUsage {
+    /// Records the length of a queue before it is drained.
+    #[inline]
+    pub const fn record(&mut self, len: usize) {
+        self.usage.record(len);
+    }
+
+    /// When the owner must call [`TimedUsage::must_shrink`]. This may be in the past.
+    #[inline]
+    #[must_use]
+    pub fn wake_at(&self) -> Option<Instant> {
+        self.usage.is_checked().then_some(self.check_at)
+    }
+
+    /// Whether the owner must free the spare capacity of the queues now.
+    #[inline]
+    pub fn must_shrink(&mut self, now: Instant) -> bool {
+        if !self.usage.is_checked() || now < self.check_at {
+            return false;
+        }
+        self.check_at = now + USAGE_CHECK_INTERVAL;
+        self.usage.check(0) == Verdict::Shrink
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::Verdict::*;
@@ -126,6 +163,17 @@ mod tests {
             assert_eq!([usage.check(0), usage.check(0)], [Wait; 2]);
             assert!(!usage.record(250));
         }
+    }
+
+    #[test]
+    fn queues_need_a_timer_only_for_the_minute_after_a_burst() {
+        let mut usage = TimedUsage::default();
+        usage.record(SMALL_QUEUE);
+        assert_eq!(usage.wake_at(), None);
+
+        usage.record(SMALL_QUEUE + 1);
+        let shrinks = [100, 129, 130, 159, 160].map(|at| usage.must_shrink(Instant::from_secs(at)));
+        assert_eq!((shrinks, usage.wake_at()), ([false, false, false, false, true], None));
     }
 
     #[test]

@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 
 use partisan_proto::connections::PeerInfo;
 use partisan_proto::driver::mailbox::INBOX_GRACE;
-use partisan_proto::driver::queues::{Burst, Pace};
+use partisan_proto::driver::queues::{Burst, Pace, TimedUsage};
 use partisan_proto::interface::{ExchangeInfo, QuestionId, Response, TlsBinding};
 use partisan_proto::membership::{JoinInfo, Views};
 use partisan_proto::messaging::broadcast::BroadcastTree;
@@ -219,6 +219,9 @@ pub(crate) struct EventLoop {
     pub(crate) reservations: Vec<Reservation>,
     /// Exited processes and closed connections whose calls are not cleaned up yet.
     pub(crate) ended: Vec<Ended>,
+    /// The usage of the queues that have no limit for one turn: the operations, the actions and what
+    /// they leave behind.
+    pub(super) usage: TimedUsage,
     /// Whether another [vital](super::death) task has panicked.
     pub(super) must_abort: bool,
 }
@@ -260,6 +263,7 @@ impl EventLoop {
             feedback: Vec::new(),
             reservations: Vec::new(),
             ended: Vec::new(),
+            usage: TimedUsage::default(),
             must_abort: false,
         }
     }
@@ -363,6 +367,7 @@ impl EventLoop {
             .into_iter()
             .chain(self.processes.stops_at())
             .chain(self.driver.calls.wake_at())
+            .chain(self.usage.wake_at())
             .min()?;
         self.driver.steady.origin().checked_add(at.since(Instant::ZERO))
     }
@@ -375,6 +380,7 @@ impl EventLoop {
         for event in work.flow.drain(..).filter(|event| !matches!(event, Event::Wake)) {
             self.feed(event);
         }
+        self.usage.record(work.operations.len());
         for operation in work.operations.drain(..) {
             self.on_operation(operation);
         }
@@ -404,7 +410,18 @@ impl EventLoop {
         self.reservations.clear();
         handled.notify();
         self.publish_pace();
+        if self.usage.must_shrink(self.now) {
+            self.shrink(work);
+        }
         false
+    }
+
+    #[cold]
+    fn shrink(&mut self, work: &mut Work) {
+        *work = Work::default();
+        self.out.shrink_to_fit();
+        self.reservations.shrink_to_fit();
+        self.ended.shrink_to_fit();
     }
 
     /// Passes the burst to the core. This must precede anything that could use or change the

@@ -24,6 +24,7 @@ impl EventLoop {
     /// Performs all actions of the outbox. Events that result from them are left in `feedback`.
     pub(crate) fn perform(&mut self) {
         let mut actions = std::mem::take(&mut self.out.actions);
+        self.usage.record(actions.len());
         for action in actions.drain(..) {
             // Broadcasts that follow each other are delivered together.
             if let Action::DeliverBroadcast(message) = action {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::endpoint::Network;
+use partisan_tokio::behaviour::ActorContext;
 use partisan_tokio::{Node, Process, SendOptions};
 
 use crate::support::{me, pass, simulated_pair, start_simulated};
@@ -123,4 +124,31 @@ async fn bursts_that_recur_reuse_their_mailbox() {
     }
     // Each of the two buffers grows once.
     assert_eq!(allocations[1], allocations[11]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_queues_of_the_event_loop_shrink() {
+    let node = start_simulated("a@host").await;
+    assert_memory_returns(async {
+        let mut processes = Vec::new();
+        for _ in 0..BURST {
+            processes.push(me(&node).await);
+        }
+    })
+    .await;
+}
+
+#[test]
+fn the_queues_of_an_endpoint_shrink() {
+    let mut network = endpoint();
+    let now = network.now();
+    let process = network[0].attach(now, Default::default()).unwrap();
+    assert_endpoint_memory_returns(&mut network, |network| {
+        let set_timers = |cx: &mut ActorContext<'_>| {
+            (0..BURST).for_each(|_| _ = cx.send_after(SECOND, process, Bytes::new()));
+        };
+        network[0].act(now, process, set_timers).unwrap();
+        network.run_for(SECOND);
+        assert_eq!(std::iter::from_fn(|| network[0].receive(process)).count(), BURST);
+    });
 }

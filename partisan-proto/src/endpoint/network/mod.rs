@@ -142,7 +142,8 @@ impl Network {
     /// Takes the events of an endpoint since the last call.
     pub fn events(&mut self, index: usize) -> Vec<EndpointEvent> {
         let Machine { endpoint, events, .. } = &mut self.machines[index];
-        events.drain(..).chain(core::iter::from_fn(|| endpoint.poll_event())).collect()
+        events.extend(core::iter::from_fn(|| endpoint.poll_event()));
+        core::mem::take(events)
     }
 
     /// Runs all endpoints for `span` of virtual time.

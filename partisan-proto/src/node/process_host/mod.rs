@@ -71,6 +71,7 @@ use crate::processes::{Actor, ActorContext, Effect, Input};
 use crate::types::log::NodeNames;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::rtt::RttEstimator;
+use crate::types::usage::TimedUsage;
 use crate::types::{
     CommandError, Duration, ExitReason, Instant, NodeId, ProcessId, Serial, Ticket,
 };
@@ -103,6 +104,8 @@ pub struct ProcessHost {
     effects: VecDeque<(Serial, Effect)>,
     /// An empty buffer that is reused for the effects of each step.
     effect_buffer: Vec<Effect>,
+    /// The usage of `effects` and `effect_buffer`.
+    usage: TimedUsage,
     /// What each command in `events` is for. The node replies in the same order.
     awaited: VecDeque<Awaited>,
     /// The processes for which [`HostEvent::Ready`] is due.
@@ -266,6 +269,7 @@ impl ProcessHost {
             events: VecDeque::new(),
             effects: VecDeque::new(),
             effect_buffer: Vec::new(),
+            usage: TimedUsage::default(),
             awaited: VecDeque::new(),
             ready: VecDeque::new(),
             resumable: OrderedSet::new(),
@@ -553,6 +557,7 @@ impl ProcessHost {
         for effect in self.effect_buffer.drain(..) {
             self.effects.push_back((process, effect));
         }
+        self.usage.record(self.effects.len());
         self.schedule(process);
     }
 

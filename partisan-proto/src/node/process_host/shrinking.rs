@@ -1,4 +1,4 @@
-//! Frees the capacity that bursts have left in a host's mailboxes, when their [`Usage`] says so.
+//! Frees the capacity that bursts have left in a host's mailboxes and queues, when their [`Usage`] says so.
 //!
 //! [`Usage`]: crate::types::usage::Usage
 
@@ -18,14 +18,28 @@ pub(super) struct Oversized {
 }
 
 impl ProcessHost {
+    /// When [`ProcessHost::check_usage`] is due. This may be in the past.
     #[inline]
     pub(super) fn usage_check_at(&self) -> Option<Instant> {
         let Oversized { mailboxes, check_at } = &self.mailboxes.oversized;
-        (!mailboxes.is_empty()).then_some(*check_at)
+        match self.usage.wake_at() {
+            at if mailboxes.is_empty() => at,
+            at => Some(at.map_or(*check_at, |at| at.min(*check_at))),
+        }
     }
 
     #[cold]
     pub(super) fn check_usage(&mut self, now: Instant) {
+        if self.usage.must_shrink(now) {
+            self.effects.shrink_to_fit();
+            self.effect_buffer.shrink_to_fit();
+        }
+        if self.mailboxes.oversized.check_at <= now {
+            self.check_mailboxes(now);
+        }
+    }
+
+    fn check_mailboxes(&mut self, now: Instant) {
         let Oversized { mailboxes, check_at } = &mut self.mailboxes.oversized;
         *check_at = now + USAGE_CHECK_INTERVAL;
         mailboxes.retain(|key| {

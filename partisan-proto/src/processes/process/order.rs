@@ -36,6 +36,8 @@ use crate::wire::{Frame, ProcessMessage};
 
 /// The receiver sends one cumulative acknowledgment for this many signals.
 const ACK_EVERY: u64 = 32;
+/// A series keeps the capacity for this many signals once the peer has caught up.
+const MAX_IDLE_CAPACITY: usize = 8_192;
 
 /// The sequencing and retransmission state of the signals exchanged with peers.
 #[derive(Debug, Default, Hash)]
@@ -397,6 +399,9 @@ impl Processes {
                     let acked = place.saturating_sub(sent.acked).min(sent.unacked.len() as u64);
                     sent.unacked.drain(..acked as usize);
                     sent.acked += acked;
+                    if sent.unacked.len() < ACK_EVERY as usize {
+                        sent.unacked.shrink_to(MAX_IDLE_CAPACITY);
+                    }
                 }
             }
 
