@@ -283,6 +283,10 @@ impl Actor for Inspected {
         self.server.lock().backlog()
     }
 
+    fn shrink_backlog(&mut self) {
+        self.server.lock().shrink_backlog();
+    }
+
     fn running_handler(&self) -> Option<u64> {
         self.server.lock().running_handler()
     }

@@ -4,10 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::endpoint::Network;
-use partisan_tokio::behaviour::ActorContext;
+use partisan_proto::processes::{Actor, Input};
+use partisan_proto::types::Target;
+use partisan_tokio::behaviour::{
+    ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, Protocol, ServerRef,
+};
 use partisan_tokio::{Node, Process, SendOptions};
 
-use crate::support::{me, pass, simulated_pair, start_simulated};
+use crate::support::{me, named, pass, simulated_pair, start_simulated};
 use crate::{BYTES, LARGE_ALLOCATIONS};
 
 const BURST: usize = 5_000;
@@ -151,4 +155,89 @@ fn the_queues_of_an_endpoint_shrink() {
         network.run_for(SECOND);
         assert_eq!(std::iter::from_fn(|| network[0].receive(process)).count(), BURST);
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_inputs_that_a_selective_receive_has_skipped_shrink_with_the_mailbox() {
+    let node = start_simulated("a@host").await;
+    let mut process = me(&node).await;
+    assert_memory_returns(async {
+        fill(&node, &process).await;
+        tokio::time::timeout(SECOND, process.receive_match(|_| false)).await.unwrap_err();
+        drain(&mut process).await;
+        tokio::spawn(async move { process.receive().await });
+    })
+    .await;
+}
+
+/// Sleeps in each handler, so that it defers the casts that arrive meanwhile.
+#[derive(Debug)]
+struct Sleeper;
+
+impl Protocol for Sleeper {
+    type Call = ();
+    type Reply = ();
+    type Cast = Duration;
+}
+
+impl AsyncServer for Sleeper {
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
+
+    async fn handle_cast(&mut self, span: Duration, cx: &AsyncContext) {
+        cx.sleep(span).await;
+    }
+}
+
+/// One long handler, and then casts that arrive one by one, so that they never fill the mailbox.
+fn spans() -> impl Iterator<Item = Duration> {
+    [SECOND].into_iter().chain([Duration::ZERO; 1_000])
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_inputs_that_a_server_has_deferred_shrink_with_the_mailbox() {
+    let node = start_simulated("a@host").await;
+    let server = node.start_async_server(Sleeper).await.unwrap();
+    assert_memory_returns(async {
+        for span in spans() {
+            server.cast(&span).await;
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+}
+
+#[test]
+fn the_inputs_that_a_server_of_an_endpoint_has_deferred_shrink_with_the_mailbox() {
+    let mut network = endpoint();
+    let now = network.now();
+    let sender = network[0].attach(now, Default::default()).unwrap();
+    let server = network[0].spawn(now, AsyncServerProcess::of_async(Sleeper), Default::default());
+    let server = ServerRef::<Sleeper>::new(server.unwrap());
+    assert_endpoint_memory_returns(&mut network, |network| {
+        for span in spans() {
+            network[0].act(now, sender, |cx| server.cast(cx, &span)).unwrap().unwrap();
+            network.run_for(Duration::ZERO);
+        }
+    });
+}
+
+/// Sends many messages to a missing name in one step.
+#[derive(Debug)]
+struct Spray;
+
+impl Actor for Spray {
+    fn handle(&mut self, cx: &mut ActorContext<'_>, _: Input) {
+        let nobody = Target::Name(cx.me().node, named("nobody"));
+        (0..2 * BURST).for_each(|_| cx.send(&nobody, Bytes::new()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_buffer_for_the_effects_of_a_long_step_shrinks_with_the_mailbox() {
+    let node = start_simulated("a@host").await;
+    let actor = node.spawn_actor(Spray).await.unwrap();
+    assert_memory_returns(async {
+        node.send_to(actor, &(), &SendOptions::default()).await.unwrap();
+    })
+    .await;
 }

@@ -366,6 +366,14 @@ impl Mailboxes {
         self.all.get(key)
     }
 
+    /// Counts the inputs that an actor has buffered as a use of its mailbox.
+    pub(super) fn record_backlog(&mut self, process: Serial, backlog: usize) {
+        let key = Key::Process(process);
+        if let Some(mailbox) = self.all.get_mut(key) {
+            self.oversized.record(key, mailbox, backlog);
+        }
+    }
+
     /// Removes the first entry of a mailbox.
     pub(super) fn take(&mut self, key: Key) -> Option<Entry> {
         self.take_with(key, Mailbox::take_first)
@@ -387,9 +395,7 @@ impl Mailboxes {
         take: impl FnOnce(&mut Mailbox) -> Option<Entry>,
     ) -> Option<Entry> {
         let mailbox = self.all.get_mut(key)?;
-        if mailbox.usage.record(mailbox.len()) {
-            self.oversized.mailboxes.insert(key);
-        }
+        self.oversized.record(key, mailbox, mailbox.len());
         let entry = take(mailbox)?;
         if let Some(bytes) = entry.bytes() {
             mailbox.admission.remove(bytes, &mut self.flow);

@@ -527,6 +527,9 @@ impl ProcessHost {
     /// Runs one step of an actor, and queues its effects.
     fn step(&mut self, now: Instant, process: Serial, run: impl FnOnce(&mut Runner, Step<'_>)) {
         let Some(Process { runner, .. }) = self.processes.get_mut(&process) else { return };
+        if let backlog @ 1.. = runner.backlog() {
+            self.mailboxes.record_backlog(process, backlog);
+        }
         let mut filled = Vec::new();
         let mut offer = |offer| self.mailboxes.offer(offer, &mut filled);
         let step = Step {

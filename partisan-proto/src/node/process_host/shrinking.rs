@@ -4,6 +4,8 @@
 
 use super::ProcessHost;
 use super::mailbox_map::Key;
+use super::mailboxes::Mailbox;
+use crate::processes::host::Runner;
 use crate::types::Instant;
 use crate::types::ordered::OrderedSet;
 use crate::types::usage::{USAGE_CHECK_INTERVAL, Verdict};
@@ -15,6 +17,15 @@ pub(super) struct Oversized {
     /// This passes unnoticed while there is nothing to check. The first check then comes at once,
     /// which is harmless because it only begins an interval.
     check_at: Instant,
+}
+
+impl Oversized {
+    #[inline]
+    pub(super) fn record(&mut self, key: Key, mailbox: &mut Mailbox, len: usize) {
+        if mailbox.usage.record(len) {
+            self.mailboxes.insert(key);
+        }
+    }
 }
 
 impl ProcessHost {
@@ -44,9 +55,15 @@ impl ProcessHost {
         *check_at = now + USAGE_CHECK_INTERVAL;
         mailboxes.retain(|key| {
             let Some(mailbox) = self.mailboxes.all.get_mut(*key) else { return false };
-            let verdict = mailbox.usage.check(mailbox.len());
+            let runner = match key {
+                Key::Process(process) => self.processes.get_mut(process).map(|it| &mut it.runner),
+                Key::Inbox | Key::Named(_) => None,
+            };
+            let backlog = runner.as_ref().map_or(0, |runner| runner.backlog());
+            let verdict = mailbox.usage.check(mailbox.len().max(backlog));
             if verdict == Verdict::Shrink {
                 mailbox.shrink();
+                runner.into_iter().for_each(Runner::shrink_backlog);
             }
             verdict == Verdict::Wait
         });

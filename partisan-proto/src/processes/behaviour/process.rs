@@ -627,6 +627,10 @@ impl<E: Engine> Actor for Behaviour<E> {
         usize::try_from(self.statistics.held).unwrap_or(usize::MAX)
     }
 
+    fn shrink_backlog(&mut self) {
+        self.held.shrink_to_fit();
+    }
+
     fn inspect(&self, now: Instant, overview: &mut Overview) {
         self.engine.inspect(now, overview);
     }

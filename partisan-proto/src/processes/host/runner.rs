@@ -253,6 +253,12 @@ impl<A: Actor + ?Sized> Runner<A> {
         self.backlog
     }
 
+    /// See `Actor::shrink_backlog`. This is no step, so it does not count as the actor's activity.
+    #[doc(hidden)]
+    pub fn shrink_backlog(&mut self) {
+        caught(|| self.actor.shrink_backlog());
+    }
+
     /// The [running handler](Actor::running_handler) of the actor after its last step.
     #[must_use]
     pub const fn running_handler(&self) -> Option<u64> {

@@ -169,6 +169,11 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         0
     }
 
+    /// Frees the spare capacity of the buffer for the [backlog](Actor::backlog). Drivers call this
+    /// between steps, when the actor's mailbox shrinks.
+    #[doc(hidden)]
+    fn shrink_backlog(&mut self) {}
+
     /// Lets a library server add its state to an overview. Drivers call this for no other actor.
     fn inspect(&self, now: Instant, overview: &mut Overview) {
         _ = (now, overview);

@@ -676,6 +676,10 @@ impl Actor for KeyedProcess {
         self.server.as_ref().map_or(0, |server| server.backlog())
     }
 
+    fn shrink_backlog(&mut self) {
+        self.server.iter_mut().for_each(|server| server.shrink_backlog());
+    }
+
     fn panicked(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
         if self.server.is_none() {
             return cx.end(reason);

@@ -133,7 +133,8 @@ impl Process {
     #[inline]
     fn next_wanted(&mut self) -> Option<Input> {
         loop {
-            let input = self.skipped_inputs.remove(0).or_else(|| self.next_input())?;
+            let skipped = self.skipped_inputs.remove(0, &self.state.mailbox);
+            let input = skipped.or_else(|| self.next_input())?;
             if self.should_deliver(&input) {
                 return Some(input);
             }
@@ -270,6 +271,7 @@ impl Process {
     /// Receives the next input if one is queued, without waiting.
     pub fn try_receive(&mut self) -> Option<Input> {
         self.next_wanted().or_else(|| {
+            self.skipped_inputs.shrink_with(&self.state.mailbox);
             let waker = None;
             self.state.mailbox.take(&mut self.prefetched, Load::default(), waker);
             self.next_wanted()
@@ -302,7 +304,7 @@ impl Process {
             .position(|input| !self.is_revoked_input(input) && wanted(input))
         {
             *tested += offset;
-            if let Some(input) = self.skipped_inputs.remove(*tested)
+            if let Some(input) = self.skipped_inputs.remove(*tested, &self.state.mailbox)
                 && self.should_deliver(&input)
             {
                 return Some(input);
@@ -311,7 +313,7 @@ impl Process {
 
         while let Some(input) = self.next_input() {
             if !wanted(&input) {
-                self.skipped_inputs.push(input);
+                self.skipped_inputs.push(input, &self.state.mailbox);
             } else if self.should_deliver(&input) {
                 return Some(input);
             }
@@ -323,6 +325,7 @@ impl Process {
     /// Waits for more entries and prefetches them. Returns `false` if no more can arrive.
     #[inline]
     fn poll_refill(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        self.skipped_inputs.shrink_with(&self.state.mailbox);
         self.state.mailbox.poll_refill(&mut self.prefetched, self.skipped_inputs.load(), cx)
     }
 

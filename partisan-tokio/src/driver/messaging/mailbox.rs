@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::mem;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Waker, ready};
 
@@ -42,7 +42,7 @@ use crate::types::scheduling::{poll_pace, poll_unit};
 use crate::types::sync::Mutex;
 
 /// The capacity that a buffer may keep. From there, mailboxes grow by different amounts, once.
-const SMALL_CAPACITY: usize = 8;
+pub(crate) const SMALL_CAPACITY: usize = 8;
 
 /// A message from a node of the cluster, possibly from this node itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -165,6 +165,8 @@ pub(crate) struct MailboxQueue {
     prefetched_in_runs: AtomicUsize,
     /// The [backlog](partisan_proto::processes::Actor::backlog) of the receiver.
     backlog: AtomicUsize,
+    /// Whether the mailbox has shrunk, and the receiver's own buffers have not yet.
+    has_shrunk: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -281,6 +283,7 @@ impl MailboxQueue {
             prefetched: AtomicUsize::new(0),
             prefetched_in_runs: AtomicUsize::new(0),
             backlog: AtomicUsize::new(0),
+            has_shrunk: AtomicBool::new(false),
         }
     }
 

@@ -4,11 +4,16 @@
 //! buffer only while that holds entries. It hands the buffer back with the last one. A short batch is
 //! moved into the receiver's own small buffer instead, so that it costs no second lock.
 //!
+//! The buffers of the receiver itself, such as that for the inputs which a busy server defers, count
+//! as part of its mailbox. The receiver is woken to shrink them.
+//!
 //! [`Usage`]: partisan_proto::driver::queues::Usage
 
 use std::collections::VecDeque;
 use std::mem;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
+use std::task::Waker;
 
 use partisan_proto::driver::queues::{USAGE_CHECK_INTERVAL, Verdict};
 use tokio::sync::Notify;
@@ -58,10 +63,23 @@ impl Oversized {
 }
 
 impl MailboxQueue {
+    /// Records the length of one of the receiver's own buffers.
+    pub(crate) fn record_own_usage(self: &Arc<Self>, len: usize) {
+        if self.state.lock().usage.record(len) {
+            self.flow.oversized.add(self);
+        }
+    }
+
+    /// Whether the receiver must shrink its own buffers. It asks when it has no more input.
+    #[inline]
+    pub(crate) fn take_has_shrunk(&self) -> bool {
+        self.has_shrunk.load(Relaxed) && self.has_shrunk.swap(false, Relaxed)
+    }
+
     /// Records how long the queue is, before entries leave it.
     #[inline]
     pub(super) fn record_usage(self: &Arc<Self>, state: &mut State) {
-        if state.usage.record(state.entries.len()) {
+        if state.usage.record(state.entries.len().max(self.backlog.load(Relaxed))) {
             self.flow.oversized.add(self);
         }
     }
@@ -75,12 +93,19 @@ impl MailboxQueue {
 
     fn check_usage(&self) -> Verdict {
         let mut state = self.state.lock();
-        let len = state.entries.len();
+        // The load includes the inputs that a selective receive has skipped.
+        let own = self.backlog.load(Relaxed).max(state.admission.load().messages);
+        let len = state.entries.len().max(own);
         let verdict = state.usage.check(len);
         if verdict == Verdict::Shrink {
             state.spare = VecDeque::new();
             // Growing anew keeps the capacities of different mailboxes staggered.
             mem::take(&mut state.entries).into_iter().for_each(|entry| state.append(entry));
+            self.has_shrunk.store(true, Relaxed);
+            // The waker stays, because it also shows that the receiver is idle.
+            let receiver = state.receiver.clone();
+            drop(state);
+            receiver.into_iter().for_each(Waker::wake);
         }
         verdict
     }
