@@ -11,6 +11,7 @@ use super::tls::{Encryptor, Session};
 use crate::connections::QueueLimits;
 use crate::interface::{Share, TlsBinding};
 use crate::processes::mailbox::Patience;
+use crate::types::usage::TimedUsage;
 use crate::types::{Address, CloseReason, Duration, Instant, NodeId, TlsError};
 use crate::wire::{self, Decoded, FEATURE_TLS, Frame, Frames, Hello, MIN_FRAME_LIMIT, Role};
 
@@ -39,6 +40,8 @@ pub(super) struct Connection {
     input: BytesMut,
     /// An upper bound on the size of the allocation behind `input`, in bytes.
     input_size: usize,
+    /// An empty `input` is released at once, so the reads of a busy lane take the place of a timer.
+    input_usage: TimedUsage,
     /// Complete frames that were split off `input` and are not decoded yet.
     frames: Frames,
     /// The peer's last handshake frame has arrived. Until then, `MIN_FRAME_LIMIT` applies.
@@ -79,6 +82,7 @@ impl Connection {
             is_busy: false,
             input: BytesMut::new(),
             input_size: 0,
+            input_usage: TimedUsage::default(),
             frames: Frames::default(),
             has_handshake: false,
             connector_hello: None,
@@ -96,8 +100,18 @@ impl Connection {
     }
 
     /// Buffers received bytes. Returns the channel binding if they complete the TLS handshake.
-    pub(super) fn on_read(&mut self, bytes: &[u8]) -> Result<Option<TlsBinding>, TlsError> {
+    pub(super) fn on_read(
+        &mut self,
+        now: Instant,
+        bytes: &[u8],
+    ) -> Result<Option<TlsBinding>, TlsError> {
         self.is_busy = true;
+        self.input_usage.record(self.input.len() + bytes.len());
+        if self.input_usage.must_shrink(now) {
+            self.input = BytesMut::from(&self.input[..]);
+            self.input_size = 0;
+        }
+
         let Some(tls) = &mut self.tls else {
             self.input.extend_from_slice(bytes);
             return Ok(None);
@@ -237,5 +251,35 @@ impl Connection {
     /// Whether the peer has sent the last frame of its handshake.
     pub(super) const fn has_handshake(&self) -> bool {
         self.has_handshake
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+    use alloc::vec::Vec;
+
+    use super::*;
+    use crate::wire::Destination;
+
+    #[test]
+    fn a_lane_whose_reads_never_end_with_a_frame_frees_the_buffer_of_a_long_one() {
+        let mut connection = Connection::new(Instant::ZERO, Phase::Open, QueueLimits::default());
+        connection.has_handshake = true;
+        // The length of each frame begins with a zero, which the previous read has brought.
+        connection.on_read(Instant::ZERO, &[0]).unwrap();
+
+        for second in 0..=60 {
+            let payload = vec![7; if second == 0 { 1 << 20 } else { 100 }].into();
+            let frame = Frame::App { destination: Destination::Inbox, payload };
+            let mut bytes = Vec::new();
+            wire::encode(&frame, &mut bytes);
+            bytes.rotate_left(1);
+
+            connection.on_read(Instant::from_secs(second), &bytes).unwrap();
+            assert_eq!(connection.decode(2 << 20, None), Ok(Some(frame)));
+            assert_eq!(connection.decode(2 << 20, None), Ok(None));
+            assert_eq!(connection.input.try_reclaim(1 << 19), second < 60);
+        }
     }
 }

@@ -5,6 +5,8 @@ use core::mem;
 
 use crate::connections::{LaneShares, QueueGauge, QueueLimits, RecordFrame};
 use crate::interface::Share;
+use crate::types::Instant;
+use crate::types::usage::TimedUsage;
 use crate::wire::{self, AppHeader, Frame};
 
 /// The capacity, in bytes, that each buffer retains when the queue is empty.
@@ -24,6 +26,7 @@ pub(super) struct SendQueue {
     batch_has_payloads: bool,
     /// How many bytes of `batch` are written.
     written: usize,
+    usage: TimedUsage,
 }
 
 impl SendQueue {
@@ -37,6 +40,7 @@ impl SendQueue {
             batch: Vec::new(),
             batch_has_payloads: false,
             written: 0,
+            usage: TimedUsage::default(),
         }
     }
 
@@ -84,9 +88,7 @@ impl SendQueue {
             mem::swap(&mut self.batch, next);
             self.gauge.on_control_taken();
             if self.batch.is_empty() {
-                for buffer in [&mut self.batch, &mut self.control, &mut self.payloads] {
-                    buffer.shrink_to(RETAINED_CAPACITY);
-                }
+                self.shrink();
             }
         }
         &self.batch[self.written..]
@@ -100,14 +102,48 @@ impl SendQueue {
             self.shares.on_written(count);
         }
     }
+
+    /// Shrinks the buffers of a queue that never runs empty, when that is due. Its writes take the
+    /// place of a timer.
+    pub(super) fn check_usage(&mut self, now: Instant) {
+        self.usage.record(self.batch.len());
+        if self.usage.must_shrink(now) {
+            self.shrink();
+        }
+    }
+
+    fn shrink(&mut self) {
+        for buffer in [&mut self.batch, &mut self.control, &mut self.payloads] {
+            buffer.shrink_to(RETAINED_CAPACITY);
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Instant;
     use crate::wire::{ControlMessage, Decoded, Destination};
     use bytes::BytesMut;
+
+    #[test]
+    fn a_queue_that_never_runs_empty_frees_the_buffer_of_a_long_frame() {
+        let message = |bytes| Frame::App {
+            destination: Destination::Inbox,
+            payload: alloc::vec![7; bytes].into(),
+        };
+        let mut queue = SendQueue::new(QueueLimits::default());
+        queue.enqueue(&message(1 << 20), false);
+
+        for second in 0..=60 {
+            assert!(queue.batch.capacity() + queue.payloads.capacity() > 1 << 20);
+            let count = queue.front().len();
+            queue.enqueue(&message(100), false);
+            queue.consume(count);
+            queue.check_usage(Instant::from_secs(second));
+        }
+        assert!(queue.batch.capacity().max(queue.payloads.capacity()) <= RETAINED_CAPACITY);
+        assert_eq!(queue.front().len(), 106);
+    }
 
     #[test]
     fn control_frames_overtake_messages_outside_the_current_batch() {

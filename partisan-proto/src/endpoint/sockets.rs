@@ -112,6 +112,7 @@ impl Endpoint {
         self.set_time(now);
         let Some(connection) = self.connections.get_mut(&id) else { return };
         connection.consume(count);
+        connection.queue.check_usage(self.now);
         if !connection.is_open() {
             return self.continue_close(id);
         }
@@ -144,7 +145,7 @@ impl Endpoint {
     /// Processes the first `count` bytes of the read buffer.
     fn on_bytes(&mut self, id: ConnectionId, count: usize) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        match connection.on_read(&self.read_buffer[..count]) {
+        match connection.on_read(self.now, &self.read_buffer[..count]) {
             Ok(None) => {}
             Ok(Some(binding)) => self.handle(Event::Secured { connection: id, binding }),
             Err(error) => return self.fail(id, CloseReason::Tls(error)),
