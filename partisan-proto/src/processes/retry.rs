@@ -17,8 +17,8 @@ const MAX_BACKOFF: Duration = Duration::from_millis(100);
 pub(crate) struct Retry {
     timer: Option<u64>,
     backoff: Duration,
-    /// Whether the driver has ever sent [`Offer::ROOM`](super::Offer::ROOM). If so, polling is only
-    /// a fallback, and the backoff stays at its maximum.
+    /// Whether the driver has promised wake-ups, or has sent [`Offer::ROOM`](super::Offer::ROOM). If
+    /// so, polling is only a fallback, and the backoff stays at its maximum.
     has_wakeups: bool,
 }
 
@@ -37,9 +37,10 @@ impl Retry {
         number == ROOM_NUMBER || self.timer.take_if(|timer| *timer == number).is_some()
     }
 
-    /// Records that the driver has woken the actor for a turn at one mailbox.
-    pub(crate) const fn on_wakeup(&mut self) {
-        self.has_wakeups = true;
+    /// Records that a new offer has been refused, and has asked for a wake-up.
+    pub(crate) const fn on_blocked(&mut self, cx: &ActorContext<'_>) {
+        self.has_wakeups |= cx.schedule.wakes_offerers;
+        self.on_progress();
     }
 
     /// Whether the backoff is at its maximum, after a long wait or because the driver sends

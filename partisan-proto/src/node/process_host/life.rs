@@ -154,6 +154,7 @@ impl ProcessHost {
         runner.set_names(self.node_names.clone());
         runner.set_mailbox_limit(limit);
         runner.share_status(&self.status);
+        runner.promise_wakeups();
 
         let label = runner.label();
         let entry = Process { runner, label, state, is_ready: false, deadline: None };

@@ -191,6 +191,12 @@ impl<A: Actor + ?Sized> Runner<A> {
         }
     }
 
+    /// Promises to honor [`Offer::wake`], so that a forwarder need not poll a full mailbox often.
+    #[doc(hidden)]
+    pub const fn promise_wakeups(&mut self) {
+        self.schedule.wakes_offerers = true;
+    }
+
     /// Whether the actor waits for [`Runner::continue_step`].
     #[doc(hidden)]
     #[must_use]

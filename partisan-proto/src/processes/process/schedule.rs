@@ -12,6 +12,8 @@ pub(crate) struct Schedule {
     pub(crate) is_cooperative: bool,
     /// Whether the actor waits for [`Actor::continue_step`](super::Actor::continue_step).
     pub(crate) is_split: bool,
+    /// Whether the driver wakes an actor that waits for a full mailbox.
+    pub(crate) wakes_offerers: bool,
     /// How many effects are known to hold no reply of this part of the step.
     pub(crate) scanned: u32,
     /// How many held inputs beyond its limit a behavior has handled, in all parts of the step.
@@ -27,6 +29,7 @@ impl Schedule {
         Self {
             is_cooperative: self.is_cooperative,
             is_split: false,
+            wakes_offerers: self.wakes_offerers,
             scanned: effects as u32,
             batch: if self.is_split { self.batch } else { 0 },
             copies: 0,

@@ -224,14 +224,13 @@ impl Forwarder {
         for &member in &self.members {
             if !cx.offer(copy_for(member)) {
                 self.blocked.insert(member, copy_for(member));
+                self.retry.on_blocked(cx);
             }
         }
-        self.retry.on_progress();
     }
 
     /// Retries the copy for one member whose mailbox has room.
     fn on_turn(&mut self, cx: &mut ActorContext<'_>, member: Serial) {
-        self.retry.on_wakeup();
         if self.blocked.get(&member).is_none_or(|copy| cx.offer(copy.clone())) {
             self.blocked.remove(&member);
             cx.offer(Offer::end_of_turn(cx.me(), member));

@@ -350,7 +350,7 @@ impl Forwarder {
                 }
                 WhenFull::Wait => {
                     self.blocked.insert(*to, copy());
-                    self.retry.on_progress();
+                    self.retry.on_blocked(cx);
                 }
             }
             self.retry.set(cx);
@@ -373,7 +373,6 @@ impl Forwarder {
 
     /// Like [`Forwarder::catch_up`], for one subscriber whose mailbox has room.
     fn on_turn(&mut self, cx: &mut ActorContext<'_>, to: Serial) {
-        self.retry.on_wakeup();
         let subscriber = self.subscribers.get_mut(&to);
         let is_done = subscriber.is_none_or(|it| it.report_losses(cx, &self.topic, to))
             && self.blocked.get(&to).is_none_or(|copy| cx.offer(copy.clone()));

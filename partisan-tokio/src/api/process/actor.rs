@@ -211,6 +211,7 @@ pub(crate) fn actor_task(
     runner.set_names(driver.node_names.clone());
     runner.share_status(&driver.host_status);
     runner.cooperate(&driver.host_status);
+    runner.promise_wakeups();
     runner.set_mailbox_limit(process.state().mailbox.limit());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
