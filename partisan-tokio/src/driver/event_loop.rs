@@ -219,6 +219,8 @@ pub(crate) struct EventLoop {
     pub(crate) reservations: Vec<Reservation>,
     /// Exited processes and closed connections whose calls are not cleaned up yet.
     pub(crate) ended: Vec<Ended>,
+    /// The first turn from this time on retries all lanes with blocked calls. It wakes no idle loop.
+    pub(crate) sweep_calls_at: Instant,
     /// The usage of the queues that have no limit for one turn: the operations, the actions and what
     /// they leave behind.
     pub(super) usage: TimedUsage,
@@ -263,6 +265,7 @@ impl EventLoop {
             feedback: Vec::new(),
             reservations: Vec::new(),
             ended: Vec::new(),
+            sweep_calls_at: Instant::ZERO,
             usage: TimedUsage::default(),
             must_abort: false,
         }

@@ -11,6 +11,7 @@ use partisan_tokio::behaviour::{
 };
 use partisan_tokio::{Node, Process, SendOptions};
 
+use crate::support::hung_client::HungClient;
 use crate::support::{me, named, pass, simulated_pair, start_simulated};
 use crate::{BYTES, LARGE_ALLOCATIONS};
 
@@ -113,6 +114,15 @@ async fn the_buffers_of_a_lane_shrink_with_and_without_further_traffic() {
         pass(SECOND).await;
     }
     assert!(BYTES.get() - before < 500_000, "{} bytes", BYTES.get() - before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replies_that_expire_on_a_stalled_lane_are_freed() {
+    let _hung = HungClient::start().await;
+    let before = BYTES.get();
+    pass(4 * SECOND).await;
+    let freed = before - BYTES.get();
+    assert!(freed > HungClient::REPLY_BYTES as isize * 3 / 4, "{freed} bytes");
 }
 
 #[tokio::test(start_paused = true)]

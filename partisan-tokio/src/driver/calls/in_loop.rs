@@ -1,5 +1,8 @@
 //! The call handling that runs in the event loop: ordered calls, timeouts and blocked frames.
 
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
 use partisan_proto::driver::call::{CallRoute, Calls, Deadline};
 use partisan_proto::driver::fast_path::is_of_call;
 use partisan_proto::interface::{Call, ProcessAct};
@@ -12,6 +15,8 @@ use crate::driver::event_loop::EventLoop;
 
 /// The ticket to which the core replies when it releases a held request. No command has it.
 pub(crate) const HELD_CALL: Ticket = Ticket(0);
+/// The minimum time between two retries of all blocked lanes, unless the node is stopping.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A process that has exited or a connection that has closed. Its calls fail only after the core's
 /// signals about it are delivered, so that a caller sees the signals first, as with other drivers.
@@ -112,6 +117,15 @@ impl EventLoop {
                     tables.schedule_wake(Deadline::At(at), || self.now);
                 }
             }
+        }
+
+        // No event reports that a queued reply or the pacing of a stalled lane has expired. Such a
+        // reply holds memory and delays a shutdown, but it is not worth a timer of its own.
+        if self.sweep_calls_at <= self.now || self.driver.is_stopping.load(Ordering::Relaxed) {
+            self.sweep_calls_at = self.now + SWEEP_INTERVAL;
+            let mut table = tables.main.table();
+            let blocked: Vec<CallRoute> = table.blocked_routes().collect();
+            blocked.into_iter().for_each(|route| table.request_flush(route));
         }
         let requests = tables.main.table().take_flush_requests();
         requests.into_iter().flatten().for_each(|route| self.flush_calls(route));

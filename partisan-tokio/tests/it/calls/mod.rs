@@ -1,5 +1,6 @@
 //! Each call has exactly one outcome. Tests of timeouts run in virtual time, the others over TCP.
 
+mod expired_replies;
 mod rpc;
 mod threads;
 

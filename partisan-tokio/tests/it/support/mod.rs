@@ -4,6 +4,7 @@
 pub mod authority;
 pub mod counter;
 pub mod dns;
+pub mod hung_client;
 mod isolation;
 pub mod log;
 pub mod own_process;
