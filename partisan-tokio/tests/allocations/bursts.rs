@@ -243,11 +243,19 @@ impl Actor for Spray {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_buffer_for_the_effects_of_a_long_step_shrinks_with_the_mailbox() {
+async fn actors_share_one_buffer_for_the_effects_of_long_steps() {
     let node = start_simulated("a@host").await;
-    let actor = node.spawn_actor(Spray).await.unwrap();
-    assert_memory_returns(async {
+    let mut actors = Vec::new();
+    for _ in 0..5 {
+        actors.push(node.spawn_actor(Spray).await.unwrap());
+    }
+
+    let before = BYTES.get();
+    let mut kept = Vec::new();
+    for actor in actors {
         node.send_to(actor, &(), &SendOptions::default()).await.unwrap();
-    })
-    .await;
+        pass(SECOND).await;
+        kept.push(BYTES.get() - before);
+    }
+    assert!(kept[0] > 50_000 && kept[4] < 2 * kept[0], "{kept:?} bytes");
 }

@@ -44,9 +44,6 @@ use crate::types::scheduling::{pay_units, poll_own_step, try_pace};
 const MAX_INPUTS_PER_VISIT: usize = 256;
 /// How long a split step may keep the receivers of its replies from running on other threads.
 const MAX_REPLY_DELAY: Duration = Duration::from_millis(1);
-/// A larger effects buffer stays with its actor and shrinks with its mailbox, because nothing would
-/// shrink the spare buffer of a thread.
-const MAX_SPARE_EFFECTS: usize = 8_192;
 
 /// # Actors
 impl Node {
@@ -346,9 +343,9 @@ impl ActorTask {
     fn release_buffers(&mut self) {
         if self.process.state().mailbox.take_has_shrunk() {
             self.runner.shrink_backlog();
-            self.effects.shrink_to_fit();
         }
-        if (1..=MAX_SPARE_EFFECTS).contains(&self.effects.capacity()) {
+        // Lend even a large buffer, because one for each thread costs less than one for each actor.
+        if self.effects.capacity() > 0 {
             SPARE_EFFECTS.set(mem::take(&mut self.effects));
         }
     }
@@ -450,9 +447,6 @@ impl ActorTask {
             _ => return self.needs_loop = true,
         }
         let mut effects = mem::take(&mut self.effects);
-        if effects.capacity() > MAX_SPARE_EFFECTS {
-            self.process.state().mailbox.record_own_usage(effects.len());
-        }
         let mut dispatcher = self.dispatcher(None);
         effects.drain(..).for_each(|effect| dispatcher.perform(effect));
         self.effects = effects;
