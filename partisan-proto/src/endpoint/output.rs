@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::interface::{Answer, Notification, Question, QuestionId};
 use crate::node::readiness::DiscoveryId;
 use crate::processes::behaviour::Report;
-use crate::types::ordered::OrderedSet;
+use crate::types::ordered::OrderedMap;
 use crate::types::{
     Address, CommandError, ConnectionId, Duration, ExitReason, HandlerId, ProcessId, Ticket,
 };
@@ -111,9 +111,9 @@ pub(super) struct Events {
     max: usize,
     /// How many events were dropped after the last one in the queue.
     missed: u64,
-    /// The processes that have an [`EndpointEvent::Inputs`] in the queue. Only a queue at its limit
-    /// needs them, so they are collected then, and forgotten with the next event that leaves.
-    readable: Option<OrderedSet<ProcessId>>,
+    /// How many [`EndpointEvent::Inputs`] each process has in the queue. Only a queue at its limit
+    /// needs this index, so it is built then, and kept up to date until the queue is empty.
+    readable: Option<OrderedMap<ProcessId, usize>>,
 }
 
 impl Events {
@@ -136,6 +136,9 @@ impl Events {
     /// Adds an event that must not be dropped. Each such event results from a call by the
     /// application, which bounds their number.
     pub(super) fn push(&mut self, event: EndpointEvent) {
+        if let (Some(readable), EndpointEvent::Inputs(process)) = (&mut self.readable, &event) {
+            *readable.entry(*process).or_default() += 1;
+        }
         let missed = self.take_missed();
         self.queue.extend(missed.into_iter().chain([event]));
     }
@@ -145,7 +148,7 @@ impl Events {
     pub(super) fn announce(&mut self, event: EndpointEvent) {
         let is_new = match event {
             _ if self.queue.len() < self.max => true,
-            EndpointEvent::Inputs(process) => self.readable_processes().insert(process),
+            EndpointEvent::Inputs(process) => !self.readable_processes().contains_key(&process),
             _ => !self.queue.iter().rev().any(|other| *other == event),
         };
         if is_new {
@@ -162,17 +165,30 @@ impl Events {
     }
 
     pub(super) fn pop(&mut self) -> Option<EndpointEvent> {
-        self.readable = None;
-        self.queue.pop_front().or_else(|| self.take_missed())
+        let event = self.queue.pop_front().or_else(|| self.take_missed())?;
+        if self.queue.is_empty() {
+            self.readable = None;
+        } else if let (Some(readable), EndpointEvent::Inputs(process)) =
+            (&mut self.readable, &event)
+            && let Some(count) = readable.get_mut(process)
+        {
+            *count -= 1;
+            if *count == 0 {
+                readable.remove(process);
+            }
+        }
+        Some(event)
     }
 
-    fn readable_processes(&mut self) -> &mut OrderedSet<ProcessId> {
+    fn readable_processes(&mut self) -> &OrderedMap<ProcessId, usize> {
         self.readable.get_or_insert_with(|| {
-            let processes = self.queue.iter().filter_map(|event| match event {
-                EndpointEvent::Inputs(process) => Some(*process),
-                _ => None,
-            });
-            processes.collect()
+            let mut readable = OrderedMap::new();
+            for event in &self.queue {
+                if let EndpointEvent::Inputs(process) = event {
+                    *readable.entry(*process).or_default() += 1;
+                }
+            }
+            readable
         })
     }
 
@@ -196,6 +212,22 @@ mod tests {
 
         [2, 1].into_iter().for_each(|serial| events.announce(inputs(serial)));
         assert!(core::iter::from_fn(|| events.pop()).eq([2, 1].map(inputs)));
+    }
+
+    #[test]
+    fn the_index_of_readable_processes_follows_the_queue_until_that_is_empty() {
+        let inputs = |serial| Inputs(process(1, serial));
+        let mut events = Events::new(3);
+        // Duplicates are queued below the limit, so a process can have several events.
+        [1, 1, 2, 3].into_iter().for_each(|serial| events.announce(inputs(serial)));
+        assert_eq!(events.pop(), Some(inputs(1)));
+        assert!(events.readable.is_some(), "building it again would cost a search");
+        events.announce(inputs(1));
+
+        assert_eq!([events.pop(), events.pop()], [1, 2].map(inputs).map(Some));
+        [4, 4, 4, 3, 1].into_iter().for_each(|serial| events.announce(inputs(serial)));
+        assert!(core::iter::from_fn(|| events.pop()).eq([3, 4, 4, 1].map(inputs)));
+        assert!(events.readable.is_none());
     }
 
     #[test]

@@ -246,6 +246,7 @@ fn paused_senders(size: usize) -> Outcome {
 }
 
 /// Each item is a process that gets a message, while the events for many wait for the application.
+/// That takes one event for every two items.
 fn endpoint_readable(size: usize) -> Outcome {
     let mut network = Network::default();
     network.start(|options| options.limits.events = 1)?;
@@ -255,8 +256,11 @@ fn endpoint_readable(size: usize) -> Outcome {
     let processes: Vec<ProcessId> = attached.collect::<Result<_, _>>()?;
 
     start_counting();
-    for process in processes {
-        endpoint.act(now, process, |cx| cx.send(&process.into(), Bytes::new()))?;
+    for pair in processes.chunks(2) {
+        for &process in pair {
+            endpoint.act(now, process, |cx| cx.send(&process.into(), Bytes::new()))?;
+        }
+        endpoint.poll_event().ok_or("no event waits")?;
     }
     finish()
 }
