@@ -9,10 +9,13 @@ use partisan_proto::types::Target;
 use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, Protocol, ServerRef,
 };
-use partisan_tokio::{Node, Process, SendOptions};
+use partisan_tokio::{Node, Process, SendOptions, SimulatedNetwork};
+use tokio::time::Instant;
 
 use crate::support::hung_client::HungClient;
-use crate::support::{me, named, pass, simulated_pair, start_simulated};
+use crate::support::{
+    in_network, me, named, pair_of, pass, settings, simulated_pair, start_simulated,
+};
 use crate::{BYTES, LARGE_ALLOCATIONS};
 
 const BURST: usize = 5_000;
@@ -114,6 +117,36 @@ async fn the_buffers_of_a_lane_shrink_with_and_without_further_traffic() {
         pass(SECOND).await;
     }
     assert!(BYTES.get() - before < 500_000, "{} bytes", BYTES.get() - before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_send_buffers_of_a_lane_that_never_runs_empty_shrink() {
+    let network = SimulatedNetwork::new(1);
+    let [a, b] = ["a@host", "b@host"].map(|it| in_network(&network, settings(it)));
+    let (a, b) = pair_of(a, b).await;
+    let mut inbox = b.inbox().unwrap();
+    tokio::spawn(async move { while inbox.recv().await.is_some() {} });
+    network.slow(a.id(), b.id(), Some(500_000));
+
+    // The writer copies the pages into its buffers, and shares the long payload.
+    let options = SendOptions::default();
+    let page = "x".repeat(10_000);
+    let long = Bytes::from(vec![7; 32 << 10]);
+    let saturate = async |span| {
+        let began = Instant::now();
+        while began.elapsed() < span {
+            a.send_bytes(b.id(), long.clone(), &options).await.unwrap();
+        }
+    };
+    for _ in 0..400 {
+        a.send(b.id(), &page, &options).await.unwrap();
+    }
+    saturate(10 * SECOND).await;
+
+    let before = BYTES.get();
+    saturate(QUIET).await;
+    let freed = before - BYTES.get();
+    assert!(freed > 1 << 20, "{freed} bytes");
 }
 
 #[tokio::test(start_paused = true)]

@@ -25,8 +25,8 @@ impl UsageTimer {
     }
 
     /// Whether the buffers, which hold `bytes`, must shrink now. Call it whenever the task is about to
-    /// wait. That is very often, so the timer gets its waker only once, and all calls must come from
-    /// the same task.
+    /// wait, and regularly while it is busy. That is very often, so the timer gets its waker only
+    /// once, and all calls must come from the same task.
     #[inline]
     pub(super) fn must_shrink(&mut self, bytes: usize, context: &mut Context<'_>) -> bool {
         self.usage.is_checked()

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::mem;
 use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
 
 use partisan_proto::wire::Hello;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -89,11 +90,7 @@ impl Writer {
     async fn wait_for_frames(&mut self, connection: &Connection) {
         let mut ready = pin!(connection.queue.ready());
         poll_fn(|context| {
-            if self.usage.must_shrink(0, context) {
-                self.control.shrink();
-                self.app.shrink();
-                connection.queue.shrink();
-            }
+            self.shrink_if_due(connection, context);
             ready.as_mut().poll(context)
         })
         .await;
@@ -123,6 +120,22 @@ impl Writer {
                 self.is_tls_due = hello.begins_tls();
                 self.hello = Some(hello);
             }
+
+            // The writer of a saturated lane never waits for frames, so it must check here too.
+            poll_fn(|context| {
+                self.shrink_if_due(connection, context);
+                Poll::Ready(())
+            })
+            .await;
+        }
+    }
+
+    #[inline]
+    fn shrink_if_due(&mut self, connection: &Connection, context: &mut Context<'_>) {
+        if self.usage.must_shrink(0, context) {
+            self.control.shrink();
+            self.app.shrink();
+            connection.queue.shrink();
         }
     }
 }
