@@ -43,9 +43,14 @@ pub(crate) struct Rounds<T>(pub(crate) Vec<T>);
 impl<T> Rounds<T> {
     /// The median of a figure that is computed from each round.
     pub(crate) fn median(&self, figure: impl Fn(&T) -> f64) -> f64 {
+        self.quartiles(figure)[1]
+    }
+
+    /// The lower quartile, the median and the upper quartile of such a figure.
+    pub(crate) fn quartiles(&self, figure: impl Fn(&T) -> f64) -> [f64; 3] {
         let mut figures: Vec<f64> = self.0.iter().map(figure).collect();
         figures.sort_by(f64::total_cmp);
-        figures[figures.len() / 2]
+        [1, 2, 3].map(|quarters| figures[figures.len() * quarters / 4])
     }
 }
 

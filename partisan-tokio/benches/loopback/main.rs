@@ -12,7 +12,7 @@
 //! medians over the rounds. CPU time is that of the whole process, including the kernel.
 //!
 //! `stream` compares `Node::open_stream` with a TCP stream that has no frames and no queue. Both
-//! are written in blocks of 64 KiB. `limited.rs` describes `limited`.
+//! are written in blocks of 64 KiB. `head-of-line` and `limited` are described in their files.
 //!
 //! On a machine with two cores only the ratios are meaningful, and a single ratio can vary by a
 //! third. `docs/performance.md` has the current results.
@@ -20,6 +20,7 @@
 mod bare;
 #[path = "../harness/mod.rs"]
 mod harness;
+mod head_of_line;
 mod limited;
 mod link;
 mod measure;
@@ -32,8 +33,8 @@ mod tls;
 use std::time::Duration;
 
 use bare::Framing;
-use harness::{Latency, Plan, Table, figure, runtime, text};
-use measure::{Bench, Beside, Carrier, Cell, Rate};
+use harness::{Plan, Table, figure, runtime, text};
+use measure::{Bench, Carrier, Cell, Rate};
 use stream::Pipe;
 
 /// The sizes of payloads in bytes. The first one is the minimum.
@@ -57,7 +58,7 @@ fn main() {
     }
     let mut bench = Bench::start(threads, is_encrypted);
     if plan.wants("head-of-line") {
-        head_of_line(&plan, &mut bench);
+        head_of_line::table(&plan, &mut bench);
     }
     if plan.wants("one-way") {
         table(&plan, "One-way: messages a second", |carrier, cell| bench.one_way(carrier, cell));
@@ -142,36 +143,6 @@ fn streams(plan: &Plan, bench: &mut Bench) {
                 2,
                 rounds.median(|round| round[row].total_cpu() / round[0].total_cpu()),
             ),
-        ]);
-    }
-}
-
-fn head_of_line(plan: &Plan, bench: &mut Bench) {
-    let mut table = Table::start(
-        "Head of line: a 64-byte ping beside a saturating stream of 64 KiB messages, us; bare has a socket for each channel",
-    );
-    for (name, beside) in [
-        ("idle", Beside::Idle),
-        ("same channel", Beside::SameChannel),
-        ("other channel", Beside::OtherChannel),
-    ] {
-        let rounds = plan.measure(|| {
-            [bench.pings_beside(beside, plan.time), bench.bare_pings_beside(beside, plan.time)]
-        });
-        let [nodes, bare] = [0, 1].map(|carrier| {
-            Latency::of(rounds.0.iter().flat_map(|round| &round[carrier].times).copied().collect())
-        });
-        let bulk = |carrier: usize| rounds.median(|round| round[carrier].bulk_rate) / MEBIBYTE;
-        table.row(&[
-            text("", 13, name),
-            figure("p50", 0, nodes.p50),
-            figure("p99", 0, nodes.p99),
-            figure("bare p50", 0, bare.p50),
-            figure("bare p99", 0, bare.p99),
-            figure("p50 ratio", 2, nodes.p50 / bare.p50),
-            figure("p99 ratio", 2, nodes.p99 / bare.p99),
-            figure("bulk MiB/s", 0, bulk(0)),
-            figure("bare MiB/s", 0, bulk(1)),
         ]);
     }
 }

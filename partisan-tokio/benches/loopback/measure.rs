@@ -180,12 +180,11 @@ impl Bench {
         Rate::new(rounds, elapsed, [cpu() - ours, self.peer.used().cpu - theirs])
     }
 
-    /// Measures ping latencies between nodes while bulk traffic saturates the default channel.
+    /// Measures ping latencies between nodes beside bulk traffic on the default channel.
     pub(crate) fn pings_beside(&mut self, beside: Beside, time: Duration) -> Pings {
-        let channel = (beside == Beside::OtherChannel).then_some(node::OTHER);
+        let channel = beside.is_other_channel().then_some(node::OTHER);
         let ping = self.lanes(channel).pinger(0);
-        let stream = (beside != Beside::Idle).then(|| self.lanes(None));
-        self.pings(ping, stream, time)
+        self.pings(ping, self.lanes(None), beside, time)
     }
 
     /// The same on bare streams.
@@ -193,19 +192,21 @@ impl Bench {
         let cell = |lanes| Cell { size: STREAM, senders: 1, lanes, time };
         let (link, mut pings) = self.bare(Framing::ByHand, cell(1));
         let (_other, mut others) = self.bare(Framing::ByHand, cell(1));
-        let other = beside == Beside::OtherChannel;
-        let from = if other { &mut others } else { &mut pings };
-        let ping = from.swap_remove(0);
-        self.pings(ping, (beside != Beside::Idle).then_some(link), time)
+        let from = if beside.is_other_channel() { &mut others } else { &mut pings };
+        self.pings(from.swap_remove(0), link, beside, time)
     }
 
-    fn pings(&self, ping: impl Ping, stream: Option<impl Link>, time: Duration) -> Pings {
+    fn pings(&self, ping: impl Ping, link: impl Link, beside: Beside, time: Duration) -> Pings {
         // The stream fills all queues first. Otherwise many fast pings at the start would hide the
         // slow ones.
         let start = Instant::now();
         let until = start + time + time / 4;
         self.runtime.block_on(async {
-            let stream = stream.map(|link| tokio::spawn(send_until(link, STREAM, until)));
+            let stream = match beside {
+                Beside::Idle => None,
+                Beside::PacedChannel(rate) => Some(tokio::spawn(send_paced(link, rate, until))),
+                _ => Some(tokio::spawn(send_until(link, STREAM, until))),
+            };
             tokio::time::sleep(time / 4).await;
             let times = tokio::spawn(ping_until(ping, 64, 0, until)).await;
             let sent = match stream {
@@ -272,7 +273,7 @@ pub(crate) struct Pings {
 }
 
 /// Which channel a ping uses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Beside {
     /// There is no other traffic.
     Idle,
@@ -280,6 +281,14 @@ pub(crate) enum Beside {
     SameChannel,
     /// Another channel.
     OtherChannel,
+    /// Another channel, while the bulk traffic is paced to this many bytes per second.
+    PacedChannel(f64),
+}
+
+impl Beside {
+    const fn is_other_channel(self) -> bool {
+        matches!(self, Self::OtherChannel | Self::PacedChannel(_))
+    }
 }
 
 /// The result for a sender whose receiver stalled.
@@ -308,6 +317,23 @@ async fn send_until(mut link: impl Link, size: usize, until: Instant) -> u64 {
             link.send(payload.clone()).await;
         }
         sent += step as u64;
+    }
+    sent
+}
+
+/// Sends `rate` bytes per second. Tokio's timer makes that one burst for each millisecond.
+async fn send_paced(mut link: impl Link, rate: f64, until: Instant) -> u64 {
+    let payload = plain(STREAM);
+    let interval = Duration::from_secs_f64(STREAM as f64 / rate);
+    let mut due = Instant::now();
+    let mut sent = 0;
+    while Instant::now() < until {
+        if Instant::now() < due {
+            tokio::time::sleep_until(due.into()).await;
+        }
+        link.send(payload.clone()).await;
+        due += interval;
+        sent += 1;
     }
     sent
 }
