@@ -15,6 +15,7 @@ use partisan_proto::driver::host::{HostStatus, ReportLimit};
 use partisan_proto::driver::queues::HeldSenders;
 use partisan_proto::driver::readiness::Readiness;
 use partisan_proto::driver::services::{NodeNames, RttEstimator};
+use partisan_proto::processes::Effect;
 use partisan_proto::processes::keyed::SharedLimits;
 use partisan_proto::types::{CloseReason, Instance, Serial};
 use partisan_proto::{Config, Instant, NodeId, NodeName, Notification, ProcessId};
@@ -205,6 +206,8 @@ pub(crate) struct Driver {
     pub(crate) own: Arc<ProcessState>,
     /// The serial number of the last process.
     pub(crate) serials: AtomicU64,
+    /// The large buffers for the effects of steps, which the actors with long steps own together.
+    pub(crate) large_effects: Mutex<Weak<Mutex<Vec<Vec<Effect>>>>>,
     pub(crate) functions: Functions,
     pub(crate) services: Services,
     pub(crate) overviews: Overviews,
@@ -323,6 +326,7 @@ impl Driver {
             ready_guards: Arc::default(),
             canceled_spawns: CanceledSpawns::default(),
             keyed_limits: AssertUnwindSafe::default(),
+            large_effects: Mutex::default(),
             recovered,
             names: Names::of(&core.members()),
             erlang: ErlangConnections::default(),

@@ -292,3 +292,20 @@ async fn actors_share_one_buffer_for_the_effects_of_long_steps() {
     }
     assert!(kept[0] > 50_000 && kept[4] < 2 * kept[0], "{kept:?} bytes");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_buffer_for_the_effects_of_long_steps_is_reused_and_then_freed() {
+    let node = start_simulated("a@host").await;
+    let actor = node.spawn_actor(Spray).await.unwrap();
+    assert_memory_returns(async {
+        let mut allocations = Vec::new();
+        for _ in 0..10 {
+            pass(20 * SECOND).await;
+            node.send_to(actor, &(), &SendOptions::default()).await.unwrap();
+            pass(SECOND).await;
+            allocations.push(LARGE_ALLOCATIONS.get());
+        }
+        assert_eq!(allocations[0], allocations[9]);
+    })
+    .await;
+}

@@ -28,6 +28,7 @@ use tokio::sync::oneshot;
 use tokio::time::Sleep;
 
 use super::effects::{Performer, Wait, Waited};
+use super::spare_effects::SpareEffects;
 use crate::api::Node;
 use crate::api::process::{Process, SpawnOptions};
 use crate::driver::Driver;
@@ -94,8 +95,6 @@ impl Node {
 }
 
 thread_local! {
-    /// A spare effects buffer that this thread's actors share, so that idle actors hold none.
-    static SPARE_EFFECTS: Cell<Vec<Effect>> = const { Cell::new(Vec::new()) };
     /// The keyed server whose step is running on this thread, if any.
     static IN_KEYED_SERVER: Cell<Option<ProcessId>> = const { Cell::new(None) };
 }
@@ -154,6 +153,7 @@ pub(super) struct ActorTask {
     pub(super) process: Process,
     pub(super) runner: Runner,
     effects: Vec<Effect>,
+    spare_effects: SpareEffects,
     /// `None` while the actor has no pending effects.
     pub(super) waits: Option<Box<Waits>>,
     /// Whether the actor must move to the event loop before it can continue.
@@ -221,6 +221,7 @@ pub(crate) fn actor_task(
         process,
         runner,
         effects: Vec::new(),
+        spare_effects: SpareEffects::default(),
         waits: None,
         needs_loop: false,
         is_lease_server,
@@ -341,12 +342,12 @@ impl ActorTask {
     /// Gives up the memory that an idle actor does not need.
     #[inline]
     fn release_buffers(&mut self) {
+        if self.effects.capacity() > 0 {
+            self.spare_effects.give_back(mem::take(&mut self.effects));
+        }
         if self.process.state().mailbox.take_has_shrunk() {
             self.runner.shrink_backlog();
-        }
-        // Lend even a large buffer, because one for each thread costs less than one for each actor.
-        if self.effects.capacity() > 0 {
-            SPARE_EFFECTS.set(mem::take(&mut self.effects));
+            self.spare_effects.shrink();
         }
     }
 
@@ -417,7 +418,7 @@ impl ActorTask {
     #[inline]
     fn borrow_effects_buffer(&mut self) {
         if self.effects.capacity() == 0 {
-            self.effects = SPARE_EFFECTS.take();
+            self.effects = self.spare_effects.borrow();
         }
     }
 
@@ -447,6 +448,7 @@ impl ActorTask {
             _ => return self.needs_loop = true,
         }
         let mut effects = mem::take(&mut self.effects);
+        self.spare_effects.record(&self.process, effects.len());
         let mut dispatcher = self.dispatcher(None);
         effects.drain(..).for_each(|effect| dispatcher.perform(effect));
         self.effects = effects;

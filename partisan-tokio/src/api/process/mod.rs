@@ -100,6 +100,7 @@ pub(crate) mod handle;
 pub(crate) mod info;
 pub(crate) mod input;
 mod skipped;
+mod spare_effects;
 pub(crate) mod spawn;
 
 pub use partisan_proto::interface::{MonitorOptions, NodeFilter, Signal};
