@@ -271,3 +271,22 @@ async fn the_overview_lists_a_kind_as_soon_as_it_has_started() {
     let _client = Keyed::<Counter>::client(node, KeyedOptions::new("others").unwrap()).await;
     assert_eq!(node.overview().await.keyed.len(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_shrinking_of_a_mailbox_does_not_restart_the_idle_timeout() {
+    const IDLE: Duration = Duration::from_secs(100);
+    let cluster = simulated(1, 1, Config::default()).await;
+    let node = cluster.node(0);
+    let leases = node.leases(LeaseOptions::single_node(&node.name())).await.unwrap();
+    let options = KeyedOptions::new("counters").unwrap().idle(IDLE);
+    let host = Keyed::start(&leases, options, |it| Counter(it, 0)).await.unwrap();
+    host.call("a", &0).await.unwrap();
+
+    let calls = (0..500).map(|_| tokio::task::coop::unconstrained(host.call("a", &1)));
+    futures_util::future::try_join_all(calls).await.unwrap();
+
+    pass(IDLE - Duration::from_secs(1)).await;
+    assert_eq!(host.counts().servers(), 1);
+    pass(Duration::from_secs(5)).await;
+    assert_eq!(host.counts().servers(), 0);
+}
