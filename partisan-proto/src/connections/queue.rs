@@ -28,6 +28,10 @@ pub const FLUSH_DEADLINE: Duration = Duration::from_secs(5);
 /// connection.
 pub const HEARD_EVERY: Duration = Duration::from_millis(500);
 
+/// The default size of a lane's send queue, in bytes. A sender cannot learn that of a relay, so it
+/// assumes this one.
+pub(crate) const SEND_QUEUE_BYTES: usize = 1 << 20;
+
 /// Short control frames count as one frame per this many bytes in total.
 const CONTROL_UNIT: usize = 4 << 10;
 
@@ -47,7 +51,7 @@ pub struct QueueLimits {
 
 impl Default for QueueLimits {
     fn default() -> Self {
-        Self { payload_bytes: 1 << 20, control_frames: 1024, signal_bytes: 32 << 20 }
+        Self { payload_bytes: SEND_QUEUE_BYTES, control_frames: 1024, signal_bytes: 32 << 20 }
     }
 }
 

@@ -150,6 +150,7 @@
 
 mod ascending;
 mod causal;
+mod congestion;
 mod expiries;
 mod incoming;
 mod monotonic;

@@ -8,11 +8,12 @@ use core::ops::RangeInclusive;
 use bytes::Bytes;
 
 use super::ascending::AscendingMap;
+use super::congestion::MAX_SMALL_BYTES;
 use super::expiries::{Expiries, Expiry};
 use super::newest::Newest;
 use super::progress::{Progress, probe_after};
 use super::receivers::NO_RECEIVER;
-use super::relay_path::{MAX_SMALL_BYTES, RelayPath, probe};
+use super::relay_path::{RelayPath, probe};
 use super::reused_numbers::MAX_NUMBER;
 use super::stamp::Stamp;
 use super::times::SendTimes;
@@ -250,7 +251,7 @@ impl Outgoing {
 
     /// Whether the congestion window of some channel is full.
     pub(super) fn is_path_full(&self) -> bool {
-        self.path.as_ref().is_some_and(|path| !path.has_room_for_all())
+        self.path.as_ref().is_some_and(|path| !path.window.has_room_for_all())
     }
 
     /// When the last message was relayed, if any of the current backlog was.
@@ -264,7 +265,7 @@ impl Outgoing {
     }
 
     pub(super) fn on_relay_dropped(&mut self) {
-        self.path.iter_mut().for_each(|path| path.on_dropped());
+        self.path.iter_mut().for_each(|path| path.window.on_dropped());
     }
 
     pub(super) fn has_unsent(&self) -> bool {
@@ -299,11 +300,13 @@ impl Outgoing {
     /// Whether this message is relayable and the relay window is not full.
     pub(super) fn may_relay(&self, sequence: u64, window: usize) -> bool {
         let Some(message) = self.messages.get(sequence) else { return false };
-        let has_room = || self.path.as_ref().is_none_or(|it| it.has_room(message.lane.channel));
+        let has_room =
+            || self.path.as_ref().is_none_or(|it| it.window.has_room(message.lane.channel));
         // The receiver could only buffer an ordered message that overtakes its predecessor.
         let is_exempt = || {
             let predecessor = self.terms(sequence, message).order.and_then(|order| order.after);
-            let is_limited = self.path.as_ref().is_some_and(|it| it.limits(message.transmitted));
+            let is_limited =
+                self.path.as_ref().is_some_and(|it| it.window.limits(message.transmitted));
             (message.payload.len() <= MAX_SMALL_BYTES || !is_limited)
                 && predecessor.is_none_or(|it| !self.unsent.contains(&it))
         };
@@ -382,7 +385,7 @@ impl Outgoing {
         self.in_flight.insert(now, sequence);
         if by.is_none() {
             self.relayed += 1;
-            let path = self.path.get_or_insert_with(|| Box::new(RelayPath::new()));
+            let path = self.path.get_or_insert_default();
             let bytes = message.payload.len();
             path.on_sent(now, cx.config, sequence, message.lane, bytes, message.transmitted);
         }

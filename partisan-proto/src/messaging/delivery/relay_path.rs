@@ -3,34 +3,19 @@
 //! The sender sees only the first of the queues on the path. So a message that has timed out is not
 //! retransmitted until a *probe* has followed it to the receiver. Each lane is FIFO on each hop, so
 //! the probe's answer proves that nothing before it is queued any more, and it acknowledges all that
-//! has arrived. If the path stays silent for `retransmit_most`, it is retransmitted anyway.
+//! has arrived. If the path stays silent for `retransmit_most`, the message is retransmitted anyway.
 //!
 //! A probe is an empty acknowledged message for a process that does not exist, and takes a sequence
 //! number. Nodes of all releases answer it: they reject it, or before 0.1.2 they acknowledge it.
 //!
-//! Relays apply no backpressure, and `relay_window` large messages can overflow their send queues.
-//! So once a message is missing, a congestion window limits the bytes of each channel on the path, as
-//! in TCP:
-//!
-//! - **Slow start.** The window begins small, and doubles with each round trip. Relays drop flooded
-//!   messages without a report, and a flooded probe can overtake them on another path. Repeating them
-//!   all at once would overflow a slow path. Only retransmissions count in this phase, because a
-//!   message for an unregistered name is missing too, and says nothing about the path.
-//! - **After an overflow,** all messages count. The window halves for each drop that a relay has
-//!   reported, and grows by a quarter with each round trip. A relay also reports a message that it had
-//!   to flood, so the reports count only when a message of more than [`MAX_SMALL_BYTES`] turns out to be
-//!   missing. The first one counts only if a channel has more than [`SEND_QUEUE_BYTES`] in flight.
-//!
-//! A long path needs a window beyond one send queue, but on a slow path that would overflow the queue.
-//! Acknowledgements are late on both. So the window grows that far only while little of it waits in
-//! queues, which the sender estimates from the [`BaseDelay`], as in TCP Vegas.
+//! Once a message is missing, a [congestion window](super::congestion) limits the bytes on the path.
 
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 use core::ops::Range;
 
 use bytes::Bytes;
 
+use super::congestion::{CongestionWindow, Load};
 use super::progress::{PROBE_OWNER, probe_after};
 use super::receivers::NO_RECEIVER;
 use crate::channels::routing::select_lane;
@@ -43,65 +28,34 @@ use crate::wire::{Acknowledgement, Destination, ProcessAt, RelayedFrame, Terms};
 const PROBE_RECEIVER: ProcessAt = ProcessAt { birth: Incarnation::NONE, serial: PROBE_OWNER };
 /// Beyond this many unanswered probes, the oldest is forgotten.
 const MAX_PROBES: usize = 1 << 10;
-/// The default size of a send queue, in bytes.
-const SEND_QUEUE_BYTES: usize = 1 << 20;
-/// The window exceeds one send queue only while fewer of its bytes wait in queues. The rest of the queue
-/// takes what the window grows by until the sender sees the delay.
-const MAX_WAITING_BYTES: usize = SEND_QUEUE_BYTES / 2;
-/// A message of at most this size need not wait for the congestion window, so that a large one does
-/// not delay other lanes.
-pub(super) const MAX_SMALL_BYTES: usize = 4 << 10;
-/// The smallest congestion window, in bytes. Eight of them fit in a send queue of the default size.
-const MIN_WINDOW_BYTES: usize = 128 << 10;
-/// After slow start, the congestion window grows by one byte for this many that leave the path.
-const WINDOW_GROWTH_RATIO: usize = 4;
 
 /// A channel and the index of one of its lanes.
 type LaneIndex = (ChannelId, usize);
 
 /// What the sender knows about the relays that lead to one receiver.
-#[derive(Debug, Hash)]
+#[derive(Debug, Default, Hash)]
 pub(super) struct RelayPath {
     /// The messages that may still be queued on the path, by sequence number.
     queued: OrderedMap<u64, Queued>,
-    /// The congestion window. `None` until a message is missing.
-    max_bytes: Option<usize>,
-    /// Whether slow start is over.
-    has_overflowed: bool,
-    /// What the window becomes if the reported drops are real.
-    max_bytes_after_drops: Option<usize>,
+    /// Counts the bytes of `queued`.
+    pub(super) window: CongestionWindow,
     lanes: OrderedMap<LaneIndex, LaneProbing>,
     /// The lane and the send time of each unanswered probe, by sequence number.
     probes: OrderedMap<u64, (LaneIndex, Instant)>,
     /// When the last acknowledgement arrived.
     heard_at: Instant,
-    /// `None` until a message is acknowledged, and again after each overflow.
-    base_delay: Option<BaseDelay>,
     /// When the last message was sent.
     pub(super) used_at: Instant,
 }
 
 #[derive(Debug, Hash)]
 struct Queued {
-    channel: ChannelId,
+    load: Load,
     /// The lanes that it may take. Without an ordering key, each hop chooses any.
     lanes: Range<usize>,
     sent_at: Instant,
     /// When it is old enough for a probe.
     probe_at: Instant,
-    bytes: usize,
-    is_retransmission: bool,
-}
-
-/// The time from a message to its acknowledgement if it waits in no queue.
-///
-/// Of two samples, the greater is the better. Size comes first, because each relay receives a whole
-/// message before it forwards it, so large messages would seem to wait if small ones set the standard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct BaseDelay {
-    /// The binary logarithm of the message's size.
-    size_class: Option<u32>,
-    delay: Reverse<Duration>,
 }
 
 #[derive(Debug, Default, Hash)]
@@ -114,42 +68,6 @@ struct LaneProbing {
 }
 
 impl RelayPath {
-    pub(super) const fn new() -> Self {
-        Self {
-            queued: OrderedMap::new(),
-            max_bytes: None,
-            has_overflowed: false,
-            max_bytes_after_drops: None,
-            lanes: OrderedMap::new(),
-            probes: OrderedMap::new(),
-            heard_at: Instant::ZERO,
-            base_delay: None,
-            used_at: Instant::ZERO,
-        }
-    }
-
-    /// Whether the congestion window applies to a message.
-    pub(super) const fn limits(&self, is_retransmission: bool) -> bool {
-        is_retransmission || self.has_overflowed
-    }
-
-    /// Whether the congestion window admits another message of a channel. It may be of any size.
-    pub(super) fn has_room(&self, channel: ChannelId) -> bool {
-        self.max_bytes.is_none_or(|max| {
-            let of_channel = self.in_window().filter(|it| it.channel == channel);
-            of_channel.map(|it| it.bytes).sum::<usize>() < max
-        })
-    }
-
-    /// Whether the congestion window admits another message of every channel.
-    pub(super) fn has_room_for_all(&self) -> bool {
-        self.max_bytes.is_none_or(|max| most_bytes_of_a_channel(self.in_window()) < max)
-    }
-
-    fn in_window(&self) -> impl Iterator<Item = &Queued> {
-        self.queued.values().filter(|it| self.limits(it.is_retransmission))
-    }
-
     pub(super) fn may_be_queued(&self, sequence: u64) -> bool {
         self.queued.contains_key(&sequence)
     }
@@ -175,53 +93,24 @@ impl RelayPath {
         let count = lane_count(config, channel);
         let lanes = key.map(|key| select_lane(key, count)).map_or(0..count, |lane| lane..lane + 1);
         let probe_at = now + probe_after(&config.delivery);
-        let queued = Queued { channel, lanes, sent_at: now, probe_at, bytes, is_retransmission };
-        self.queued.insert(sequence, queued);
+        let load = Load { channel, bytes, is_retransmission };
+        self.remove(sequence);
+        self.queued.insert(sequence, Queued { load, lanes, sent_at: now, probe_at });
+        self.window.add(load);
         self.used_at = now;
     }
 
     /// Handles a message that was acknowledged or has failed.
     pub(super) fn on_completed(&mut self, sequence: u64) {
-        let Some(Queued { sent_at, probe_at, bytes, .. }) = self.queued.remove(&sequence) else {
-            return;
-        };
-        let Some(window) = &mut self.max_bytes else { return };
-
+        let Some(Queued { load, sent_at, probe_at, .. }) = self.remove(sequence) else { return };
         let is_prompt = (sent_at..probe_at).contains(&self.heard_at);
-        let delay = self.heard_at.since(sent_at);
-        let waiting_bytes = self.base_delay.map_or(0, |base| base.waiting_bytes(*window, delay));
-        let can_exceed_queue = is_prompt || waiting_bytes < MAX_WAITING_BYTES;
-        let max = if can_exceed_queue { usize::MAX } else { SEND_QUEUE_BYTES.max(*window) };
-        let growth = if self.has_overflowed { bytes / WINDOW_GROWTH_RATIO } else { bytes };
-        *window = window.saturating_add(growth).min(max);
+        self.window.grow(load.bytes, self.heard_at.since(sent_at), is_prompt);
     }
 
     /// Handles a message of this size that will be retransmitted.
     pub(super) fn on_abandoned(&mut self, sequence: u64, bytes: usize) {
-        self.queued.remove(&sequence);
-        // One large message can fill a queue, which then drops small ones. No window prevents that.
-        if let Some(window) = self.max_bytes_after_drops.take_if(|_| bytes > MAX_SMALL_BYTES) {
-            self.max_bytes = Some(window);
-            self.has_overflowed = true;
-            // A relay also drops messages when its path breaks, and the next path may be longer.
-            self.base_delay = None;
-        } else if !self.has_overflowed {
-            self.max_bytes = Some(MIN_WINDOW_BYTES);
-        }
-    }
-
-    /// Handles a relay's report that it could not forward a message.
-    pub(super) fn on_dropped(&mut self) {
-        let window = self.max_bytes_after_drops.or_else(|| {
-            let bytes = most_bytes_of_a_channel(self.queued.values());
-            match self.max_bytes.filter(|_| self.has_overflowed) {
-                Some(window) => Some(bytes.min(window)),
-                // A relay sends the same report if a session has broken. So blame this sender only
-                // if its messages could fill a send queue of the default size.
-                None => (bytes > SEND_QUEUE_BYTES).then_some(bytes),
-            }
-        });
-        self.max_bytes_after_drops = window.map(|window| MIN_WINDOW_BYTES.max(window / 2));
+        self.remove(sequence);
+        self.window.on_missing(bytes);
     }
 
     /// Handles an acknowledgement. Returns whether it answers a probe.
@@ -233,10 +122,9 @@ impl RelayPath {
         let ranges = ack.also.iter().copied().chain([(0, ack.upto)]).chain(rejected);
         let mut is_answer = false;
         for (first, last) in ranges.filter(|(first, last)| first <= last) {
-            // The acknowledgement of a retransmission may be meant for its original (Karn's rule).
-            let acked = self.queued.range(first..=last).filter(|(_, it)| !it.is_retransmission);
-            let best = acked.map(|(_, it)| BaseDelay::of(it, now)).max();
-            self.base_delay = self.base_delay.max(best);
+            for (_, message) in self.queued.range(first..=last) {
+                self.window.on_acknowledged(message.load, now.since(message.sent_at));
+            }
 
             for (_, (lane, sent_at)) in self.probes.range(first..=last) {
                 let lane = self.lanes.entry(*lane).or_default();
@@ -250,7 +138,7 @@ impl RelayPath {
             let passed_before =
                 |lane| lanes.get(&lane).map_or(Instant::ZERO, |it| it.passed_before);
             self.probes.retain(|_, (lane, sent_at)| passed_before(*lane) < *sent_at);
-            self.queued.retain(|_, it| it.lanes().any(|lane| passed_before(lane) <= it.sent_at));
+            self.retain(|it| it.lanes().any(|lane| passed_before(lane) <= it.sent_at));
             self.lanes = lanes;
         }
         is_answer
@@ -266,7 +154,7 @@ impl RelayPath {
     ) -> Vec<(Lane, u64)> {
         let delivery = &config.delivery;
         let heard_at = self.heard_at;
-        self.queued.retain(|_, it| now < it.sent_at.max(heard_at) + delivery.retransmit_most);
+        self.retain(|it| now < it.sent_at.max(heard_at) + delivery.retransmit_most);
 
         let mut probes = Vec::new();
         for queued in self.queued.values().filter(|it| it.probe_at <= now) {
@@ -285,25 +173,25 @@ impl RelayPath {
         }
         probes
     }
+
+    fn remove(&mut self, sequence: u64) -> Option<Queued> {
+        self.queued.remove(&sequence).inspect(|message| self.window.remove(message.load))
+    }
+
+    fn retain(&mut self, may_be_queued: impl Fn(&Queued) -> bool) {
+        self.queued.retain(|_, message| {
+            let is_kept = may_be_queued(message);
+            if !is_kept {
+                self.window.remove(message.load);
+            }
+            is_kept
+        });
+    }
 }
 
 impl Queued {
     fn lanes(&self) -> impl Iterator<Item = LaneIndex> {
-        self.lanes.clone().map(|lane| (self.channel, lane))
-    }
-}
-
-impl BaseDelay {
-    fn of(message: &Queued, acked_at: Instant) -> Self {
-        let size_class = message.bytes.checked_ilog2();
-        Self { size_class, delay: Reverse(acked_at.since(message.sent_at)) }
-    }
-
-    /// How many bytes of a full window wait in queues, if a message takes `delay`.
-    fn waiting_bytes(self, window: usize, delay: Duration) -> usize {
-        let waited = delay.saturating_sub(self.delay.0);
-        let bytes = (window as u128 * waited.as_nanos()).checked_div(delay.as_nanos());
-        bytes.unwrap_or(0) as usize
+        self.lanes.clone().map(|lane| (self.load.channel, lane))
     }
 }
 
@@ -323,12 +211,6 @@ impl LaneProbing {
         }
         is_due
     }
-}
-
-fn most_bytes_of_a_channel<'a>(messages: impl Iterator<Item = &'a Queued>) -> usize {
-    let mut by_channel = OrderedMap::<ChannelId, usize>::new();
-    messages.for_each(|it| *by_channel.entry(it.channel).or_default() += it.bytes);
-    by_channel.values().copied().max().unwrap_or(0)
 }
 
 /// Packages a probe for the relay component. `floor` is the lowest unacknowledged sequence number.
@@ -357,7 +239,9 @@ fn lane_at(config: &Config, (channel, index): LaneIndex) -> Lane {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::connections::SEND_QUEUE_BYTES;
     use crate::connections::tests::net::channels;
+    use crate::messaging::delivery::congestion::MAX_SMALL_BYTES;
     use crate::types::Bounded;
 
     const NARROW: Lane = Lane { channel: ChannelId::DEFAULT, key: None };
@@ -373,7 +257,7 @@ mod tests {
     impl Sender {
         fn new() -> Self {
             let config = Config { channels: channels(&[("wide", 4)]), ..Config::default() };
-            Self { config, path: RelayPath::new(), last: 0 }
+            Self { config, path: RelayPath::default(), last: 0 }
         }
 
         fn send(&mut self, millis: u64, lane: Lane, bytes: usize) -> u64 {
@@ -395,12 +279,12 @@ mod tests {
 
         /// Acknowledges one message. Returns by how much the window grows.
         fn acknowledge(&mut self, millis: u64, message: u64) -> usize {
-            let before = self.path.max_bytes.unwrap_or(0);
+            let before = self.path.window.max_bytes().unwrap_or(0);
             let also = Bounded::from_first([(message, message)]);
             let ack = Acknowledgement { upto: 0, also, newest: Bounded::default() };
             self.path.on_acknowledgement(at(millis), &ack);
             self.path.on_completed(message);
-            self.path.max_bytes.unwrap_or(0) - before
+            self.path.window.max_bytes().unwrap_or(0) - before
         }
 
         /// Sends a message that is acknowledged at the end of a span of milliseconds. Returns by how
@@ -408,6 +292,11 @@ mod tests {
         fn round_trip(&mut self, span: Range<u64>, bytes: usize) -> usize {
             let message = self.send(span.start, NARROW, bytes);
             self.acknowledge(span.end, message)
+        }
+
+        fn has_overflowed(&self) -> bool {
+            let is_retransmission = false;
+            self.path.window.limits(is_retransmission)
         }
 
         /// The times of the probes in a span of milliseconds.
@@ -499,15 +388,15 @@ mod tests {
     fn overflowed(drops: usize) -> (Sender, [u64; 4]) {
         let mut sender = Sender::new();
         let messages = [(); 4].map(|()| sender.send(0, NARROW, 1 << 20));
-        (0..drops).for_each(|_| sender.path.on_dropped());
-        assert!(sender.path.has_room_for_all(), "the relay may have flooded them");
+        (0..drops).for_each(|_| sender.path.window.on_dropped());
+        assert!(sender.path.window.has_room_for_all(), "the relay may have flooded them");
         sender.path.on_abandoned(messages[0], 1 << 20);
         (sender, messages)
     }
 
     #[test]
     fn each_drop_halves_the_window_once_a_message_is_missing() {
-        let windows = [0, 1, 2, 9].map(|drops| overflowed(drops).0.path.max_bytes);
+        let windows = [0, 1, 2, 9].map(|drops| overflowed(drops).0.path.window.max_bytes());
         assert_eq!(windows, [Some(128 << 10), Some(2 << 20), Some(1 << 20), Some(128 << 10)]);
     }
 
@@ -515,9 +404,9 @@ mod tests {
     fn a_drop_is_no_overflow_if_the_messages_fit_in_a_send_queue() {
         let mut sender = Sender::new();
         let [first, ..] = [(); 4].map(|()| sender.send(0, NARROW, SEND_QUEUE_BYTES / 4));
-        sender.path.on_dropped();
+        sender.path.window.on_dropped();
         sender.path.on_abandoned(first, SEND_QUEUE_BYTES / 4);
-        assert!(!sender.path.has_overflowed && sender.path.has_room_for_all());
+        assert!(!sender.has_overflowed() && sender.path.window.has_room_for_all());
     }
 
     #[test]
@@ -526,21 +415,21 @@ mod tests {
             let mut sender = Sender::new();
             sender.send(0, NARROW, 2 * SEND_QUEUE_BYTES);
             let missing = sender.send(0, NARROW, bytes);
-            sender.path.on_dropped();
+            sender.path.window.on_dropped();
             sender.path.on_abandoned(missing, bytes);
-            assert_eq!(sender.path.has_overflowed, is_overflow);
+            assert_eq!(sender.has_overflowed(), is_overflow);
         }
     }
 
     #[test]
     fn slow_start_limits_only_retransmissions() {
         let (Sender { mut path, config, .. }, [missing, ..]) = overflowed(0);
-        assert!(path.has_room_for_all());
+        assert!(path.window.has_room_for_all());
 
         let is_retransmission = true;
         path.on_sent(at(1_000), &config, missing, NARROW, 1 << 20, is_retransmission);
-        assert!(!path.has_room(NARROW.channel) && !path.has_room_for_all());
-        assert!(path.limits(is_retransmission) && !path.limits(!is_retransmission));
+        assert!(!path.window.has_room(NARROW.channel) && !path.window.has_room_for_all());
+        assert!(path.window.limits(is_retransmission) && !path.window.limits(!is_retransmission));
     }
 
     #[test]
@@ -556,8 +445,8 @@ mod tests {
     #[test]
     fn a_full_window_blocks_no_other_channel() {
         let (Sender { path, .. }, _) = overflowed(2);
-        assert!(!path.has_room(NARROW.channel) && !path.has_room_for_all());
-        assert!(path.has_room(WIDE.channel));
+        assert!(!path.window.has_room(NARROW.channel) && !path.window.has_room_for_all());
+        assert!(path.window.has_room(WIDE.channel));
     }
 
     #[test]
@@ -583,7 +472,7 @@ mod tests {
     fn an_overflow_forgets_the_delay_of_the_former_path() {
         let (mut sender, messages) = overflowed(1);
         sender.acknowledge(10, messages[1]);
-        sender.path.on_dropped();
+        sender.path.window.on_dropped();
         sender.path.on_abandoned(messages[2], 1 << 20);
         assert_eq!(sender.round_trip(1_000..2_000, 1 << 20), 256 << 10);
     }
@@ -612,6 +501,6 @@ mod tests {
         let (mut sender, _) = overflowed(2);
         let [(_, probe)] = sender.poll(500)[..] else { panic!() };
         sender.reject(600, probe);
-        assert!(sender.path.has_room_for_all());
+        assert!(sender.path.window.has_room_for_all());
     }
 }
