@@ -10,23 +10,27 @@
 //! arrived for too long.
 
 use alloc::collections::VecDeque;
+use core::mem;
 
 use bytes::Bytes;
 
 use super::audiences::{Receiver, send, send_watermark};
 use super::messages::{Batch, Stamp};
 use super::progress::{BYTES_PER_POLL, NODE_PATIENCE, POLL_INTERVAL};
+use super::server::TICK;
 use super::{TopicName, WhenFull, record};
+use crate::connections::SEND_QUEUE_BYTES;
 use crate::interface::Lane;
 use crate::processes::ActorContext;
 use crate::types::ordered::OrderedMap;
+use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant, ProcessId};
 
 /// The most copies that are buffered for one node.
 const MAX_COPIES: usize = 256;
 /// The most bytes that are buffered for one node. They are sent at once, so they must fit into the
-/// send queue of a relay. This is a quarter of its default size.
-const MAX_BYTES: usize = 256 << 10;
+/// send queue of a relay.
+const MAX_BYTES: usize = SEND_QUEUE_BYTES / 4;
 /// How long a copy is kept at least.
 const RETENTION: Duration = Duration::from_secs(5);
 
@@ -36,9 +40,10 @@ pub(super) struct RelayBuffers {
     by_server: OrderedMap<ProcessId, Buffer>,
     released: Released,
     /// Whether the node knows that a leave or a shutdown must wait. No buffer is begun before that.
-    pub(super) is_reported: bool,
-    /// Whether it would wait for long enough.
-    pub(super) is_grace_enough: bool,
+    is_reported: bool,
+    /// Whether it would wait as long as publishers do. If not, nothing is buffered, because
+    /// `publish` would return for a message that a shutdown then drops.
+    is_grace_enough: bool,
 }
 
 #[derive(Debug, Default)]
@@ -110,6 +115,17 @@ impl RelayBuffers {
     /// Whether the released copies for a server are unconfirmed, and may still be on their way.
     pub(super) fn awaits_confirmation(&self, now: Instant, server: ProcessId) -> bool {
         self.released.contains(server) && !self.released.is_overdue(now)
+    }
+
+    /// Records whether a leave or a shutdown must wait. Returns that, if the node must be told.
+    pub(super) fn due_report(&mut self, awaits_reply: bool) -> Option<bool> {
+        let has_unsent = awaits_reply || self.has_unconfirmed();
+        (mem::replace(&mut self.is_reported, has_unsent) != has_unsent).then_some(has_unsent)
+    }
+
+    /// Handles the node's answer to a report: a leave or a shutdown would wait for `grace`.
+    pub(super) fn on_grace(&mut self, grace: Duration, rtt: Rtt) {
+        self.is_grace_enough = grace >= TICK + rtt.scale(NODE_PATIENCE);
     }
 
     /// Whether a copy of this length can be buffered. A subscriber that applies backpressure needs

@@ -6,9 +6,23 @@
 //!
 //! **A node that is not directly connected** gets relayed copies only while its server answers
 //! probes, because a relay floods the cluster with each copy for a dead node. After a pause or the end
-//! of a session, it gets only a few until it has answered.
+//! of a session, it gets only a few until it has answered:
+//!
+//! | [`Flow`] | Begins when | A copy is |
+//! |---|---|---|
+//! | `Idle` | the node is new, or its session has ended | the first of a flow |
+//! | `Unproven` | a copy follows `Idle` or a pause | relayed |
+//! | `Held` | a few copies are relayed, and the node has not been heard | delayed |
+//! | `Timed` | the server's slow timer fires in `Held` | delayed |
+//! | `Proven` | the node is heard during a flow | relayed |
+//!
+//! In any state, an unanswered [`Probe`] can delay copies too, and skips them once it has timed out. In
+//! `Held` its timeout has not begun, unless the session has ended. A delayed copy may move into a
+//! [buffer](super::buffers), so that its publisher can go on.
 //!
 //! A skipped copy still uses up its sequence number, so the subscribers learn how many they missed.
+
+use core::mem;
 
 use super::dialing::Dial;
 use super::{CopyWay, WhenFull};
@@ -49,14 +63,13 @@ pub(super) struct Progress {
     stalls: OrderedMap<Option<ConnectionId>, Stall>,
     /// The copies that needed a relay since the node was last heard.
     relayed: u32,
-    flow: Option<Flow>,
-    /// When the node's server was last probed.
-    probed_at: Option<Instant>,
-    /// Whether that probe is unanswered.
-    is_probing: bool,
+    flow: Flow,
+    /// When the last copy needed a relay.
+    last_copy_at: Instant,
+    probe: Probe,
     /// When its session ended, if it has not been heard since.
     disconnected_at: Option<Instant>,
-    /// Whether that session was merely no longer wanted, which says nothing about the node's health.
+    /// Whether its last session was merely no longer wanted, which says nothing about the node's health.
     was_dropped: bool,
     pub(super) dial: Dial,
     /// When a copy last gave up its wait for a dial.
@@ -64,18 +77,32 @@ pub(super) struct Progress {
 }
 
 /// The copies that have needed a relay since the last pause, or since the end of the session.
-#[derive(Debug)]
-struct Flow {
-    began_at: Instant,
-    last_at: Instant,
-    relayed: u32,
-    /// Whether the node has been heard since the flow began.
-    is_proven: bool,
-    /// Since when further copies wait for that.
-    held_at: Option<Instant>,
-    /// Whether the server's slow timer has fired since then. Only from there does silence count against the node,
-    /// which may be alive and have a short stall.
-    is_timed: bool,
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Flow {
+    #[default]
+    Idle,
+    Unproven {
+        began_at: Instant,
+        relayed: u32,
+    },
+    /// Silence does not count against the node yet, because it may be alive and have a short stall.
+    Held {
+        began_at: Instant,
+        held_at: Instant,
+    },
+    Timed {
+        held_at: Instant,
+    },
+    Proven,
+}
+
+/// The last probe of the node's server, with the time at which it was requested.
+#[derive(Clone, Copy, Debug, Default)]
+enum Probe {
+    #[default]
+    None,
+    Unanswered(Instant),
+    Answered(Instant),
 }
 
 /// What a copy waits for.
@@ -112,11 +139,12 @@ impl Progress {
     pub(super) fn on_heard(&mut self) {
         self.stalls.remove(&None);
         self.relayed = 0;
-        self.is_probing = false;
         self.disconnected_at = None;
-        if let Some(flow) = &mut self.flow {
-            flow.is_proven = true;
-            flow.held_at = None;
+        if let Probe::Unanswered(at) = self.probe {
+            self.probe = Probe::Answered(at);
+        }
+        if self.flow != Flow::Idle {
+            self.flow = Flow::Proven;
         }
     }
 
@@ -124,7 +152,7 @@ impl Progress {
     /// because a probe for a dead node floods the cluster.
     pub(super) const fn on_disconnected(&mut self, now: Instant, reason: CloseReason) {
         self.disconnected_at = Some(now);
-        self.flow = None;
+        self.flow = Flow::Idle;
         self.was_dropped = matches!(reason, CloseReason::NotWanted);
     }
 
@@ -134,14 +162,14 @@ impl Progress {
 
     /// Requests a probe, unless one is unanswered.
     pub(super) fn probe(&mut self, now: Instant) {
-        if !core::mem::replace(&mut self.is_probing, true) {
-            self.probed_at = Some(now);
+        if !self.is_probing() {
+            self.probe = Probe::Unanswered(now);
         }
     }
 
     /// Requests a probe if enough copies were relayed since the node was last heard.
     pub(super) fn probe_if_due(&mut self, now: Instant) {
-        let is_interval_over = self.probed_at.is_none_or(|at| now.since(at) >= MIN_PROBE_INTERVAL);
+        let is_interval_over = !self.was_probed_within(now, MIN_PROBE_INTERVAL);
         if (self.relayed >= RELAYS_PER_PROBE || self.is_held()) && is_interval_over {
             self.probe(now);
         }
@@ -150,59 +178,59 @@ impl Progress {
     /// Begins the timeout of a held flow.
     pub(super) fn on_tick(&mut self, now: Instant) {
         if self.awaits_tick()
-            && let Some(flow) = &mut self.flow
+            && let Flow::Held { held_at, .. } = self.flow
         {
-            flow.is_timed = true;
-            self.is_probing = true;
-            self.probed_at = Some(now);
+            self.flow = Flow::Timed { held_at };
+            self.probe = Probe::Unanswered(now);
         }
     }
 
     /// Whether a flow is held, and has no timeout yet. After the end of a session, the first copy begins it.
     fn awaits_tick(&self) -> bool {
-        self.disconnected_at.is_none()
-            && self.flow.as_ref().is_some_and(|flow| flow.held_at.is_some() && !flow.is_timed)
+        self.disconnected_at.is_none() && matches!(self.flow, Flow::Held { .. })
     }
 
     pub(super) const fn is_probing(&self) -> bool {
-        self.is_probing
+        matches!(self.probe, Probe::Unanswered(_))
+    }
+
+    fn was_probed_within(&self, now: Instant, span: Duration) -> bool {
+        matches!(self.probe, Probe::Unanswered(at) | Probe::Answered(at) if now.since(at) < span)
     }
 
     /// Whether a probe may soon be due. The server must poll for that, because a publishing driver
     /// does not wake it.
     pub(super) fn is_relaying(&self, now: Instant) -> bool {
-        self.probed_at.is_some_and(|at| now.since(at) < RELAY_IDLE_TIMEOUT)
-            || self.may_be_dead(now)
-            || self.is_held()
+        self.was_probed_within(now, RELAY_IDLE_TIMEOUT) || self.may_be_dead(now) || self.is_held()
     }
 
     pub(super) fn is_held(&self) -> bool {
-        self.flow.as_ref().is_some_and(|flow| flow.held_at.is_some())
+        self.flow.held_at().is_some()
     }
 
     /// Whether copies have waited longer for the node's reply than a healthy node needs.
     pub(super) fn is_reply_late(&self, now: Instant, rtt: Rtt) -> bool {
-        let held_at = self.flow.as_ref().and_then(|flow| flow.held_at);
-        held_at.is_some_and(|at| now.since(at) >= rtt.scale(RELAY_TIMEOUT))
+        self.flow.held_at().is_some_and(|at| now.since(at) >= rtt.scale(RELAY_TIMEOUT))
     }
 
     /// Whether the node has been heard since a copy last had to wait for it.
     pub(super) fn has_replied(&self) -> bool {
-        !self.is_probing && !self.is_held() && self.disconnected_at.is_none()
+        !self.is_probing() && !self.is_held() && self.disconnected_at.is_none()
     }
 
     /// Whether the node may have died with its session. The group server declares a dead node
     /// within the timeout, so a node that outlasts it is alive and only needs a relay.
     fn may_be_dead(&self, now: Instant) -> bool {
         self.disconnected_at
-            .is_some_and(|at| self.is_probing || now.since(at) < BACKPRESSURE_TIMEOUT)
+            .is_some_and(|at| self.is_probing() || now.since(at) < BACKPRESSURE_TIMEOUT)
     }
 
     /// How long the current probe has been unanswered, or zero if there is none or its timeout has not begun.
     fn silence(&self, now: Instant) -> Duration {
-        self.probed_at
-            .filter(|_| self.is_probing && !self.awaits_tick())
-            .map_or(Duration::ZERO, |at| now.since(at))
+        match self.probe {
+            Probe::Unanswered(at) if !self.awaits_tick() => now.since(at),
+            _ => Duration::ZERO,
+        }
     }
 
     /// Whether a copy that has waited for a dial since `since` should be relayed instead. Once one
@@ -219,8 +247,8 @@ impl Progress {
     pub(super) fn on_copy(&mut self, way: CopyWay) {
         let count = u32::from(way == CopyWay::Relayed);
         self.relayed = self.relayed.saturating_add(count);
-        if let Some(flow) = &mut self.flow {
-            flow.relayed = flow.relayed.saturating_add(count);
+        if let Flow::Unproven { relayed, .. } = &mut self.flow {
+            *relayed = relayed.saturating_add(count);
         }
     }
 
@@ -228,25 +256,33 @@ impl Progress {
     /// `None` for a node before 0.1.3.
     pub(super) fn relay(&mut self, now: Instant, rtt: Rtt, when_full: Option<WhenFull>) -> CopyWay {
         let way = self.way_by_silence(now, rtt, when_full);
-        self.flow.take_if(|flow| now.since(flow.last_at) >= rtt.scale(RELAY_IDLE_TIMEOUT));
-        let flow = self.flow.get_or_insert_with(|| Flow::new(now));
-        flow.last_at = now;
-        if way != CopyWay::Relayed || flow.is_proven {
+        let pause = now.since(mem::replace(&mut self.last_copy_at, now));
+        if self.flow == Flow::Idle || pause >= rtt.scale(RELAY_IDLE_TIMEOUT) {
+            self.flow = Flow::Unproven { began_at: now, relayed: 0 };
+        }
+        if way != CopyWay::Relayed {
             return way;
         }
 
-        let age = now.since(flow.began_at);
-        let limit = if age < MIN_PROBE_INTERVAL || self.is_probing {
-            MAX_UNPROVEN_BURST
-        } else {
-            RELAYS_PER_PROBE
-        };
-        if flow.relayed >= limit {
-            flow.held_at.get_or_insert(now);
+        if let Flow::Unproven { began_at, relayed } = self.flow {
+            let is_burst = now.since(began_at) < MIN_PROBE_INTERVAL;
+            let max =
+                if is_burst || self.is_probing() { MAX_UNPROVEN_BURST } else { RELAYS_PER_PROBE };
+            if relayed >= max {
+                self.flow = Flow::Held { began_at, held_at: now };
+            }
         }
-        // The timers of a suspended server do not fire, so nothing would end the wait.
-        let is_stuck = self.awaits_tick() && age >= BACKPRESSURE_TIMEOUT;
-        if self.is_held() && !is_stuck { CopyWay::Later } else { CopyWay::Relayed }
+
+        match self.flow {
+            // The timers of a suspended server do not fire, so nothing would end the wait.
+            Flow::Held { began_at, .. }
+                if self.awaits_tick() && now.since(began_at) >= BACKPRESSURE_TIMEOUT =>
+            {
+                CopyWay::Relayed
+            }
+            Flow::Held { .. } | Flow::Timed { .. } => CopyWay::Later,
+            Flow::Idle | Flow::Unproven { .. } | Flow::Proven => CopyWay::Relayed,
+        }
     }
 
     /// Like [`Progress::relay`], but only by how long the node has not answered.
@@ -312,14 +348,11 @@ impl Progress {
 }
 
 impl Flow {
-    const fn new(now: Instant) -> Self {
-        Self {
-            began_at: now,
-            last_at: now,
-            relayed: 0,
-            is_proven: false,
-            held_at: None,
-            is_timed: false,
+    /// Since when copies wait for the node to be heard.
+    const fn held_at(self) -> Option<Instant> {
+        match self {
+            Self::Held { held_at, .. } | Self::Timed { held_at } => Some(held_at),
+            Self::Idle | Self::Unproven { .. } | Self::Proven => None,
         }
     }
 }

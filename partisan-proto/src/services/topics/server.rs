@@ -50,7 +50,7 @@ use crate::types::{
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of the slow timer, which starts sweeps and cleans up. It is also how long the last
 /// publications of a departed server have to arrive.
-const TICK: Duration = Duration::from_secs(1);
+pub(super) const TICK: Duration = Duration::from_secs(1);
 /// The interval of the fast timer, which drives retransmissions and the steps of a sweep.
 const FAST_TICK: Duration = Duration::from_millis(25);
 /// How many pending requests each topic may have even beyond [`MAX_WAITING`], so that a blocked

@@ -397,9 +397,11 @@ fn a_relay_buffer_is_bounded_and_later_copies_wait_for_the_confirmation_of_its_r
     let now = Instant::ZERO;
 
     assert!(!buffers.accepts(to, 100, true), "a shutdown would not wait");
-    buffers.is_reported = true;
+    let awaits_reply = true;
+    assert_eq!([(); 2].map(|()| buffers.due_report(awaits_reply)), [Some(true), None]);
+    buffers.on_grace(Duration::from_secs(1), Default::default());
     assert!(!buffers.accepts(to, 100, true), "nor for long enough");
-    buffers.is_grace_enough = true;
+    buffers.on_grace(Duration::from_secs(2), Default::default());
     assert!(!buffers.accepts(to, 100, false) && !buffers.accepts(to, 300 << 10, true));
 
     let mut count = 0;

@@ -1,15 +1,13 @@
 //! When copies enter and leave the [relay buffers](crate::services::topics::buffers).
 
-use core::mem;
-
 use bytes::Bytes;
 
-use super::{TICK, TopicServer};
+use super::TopicServer;
 use crate::processes::ActorContext;
 use crate::processes::host::Notice;
 use crate::services::topics::audiences::Receiver;
 use crate::services::topics::peer::Peer;
-use crate::services::topics::{CopyWay, Draft, NODE_PATIENCE, TopicName, WaitingCopy, WhenFull};
+use crate::services::topics::{CopyWay, Draft, TopicName, WaitingCopy, WhenFull};
 use crate::types::Instant;
 
 impl TopicServer {
@@ -43,11 +41,10 @@ impl TopicServer {
         self.buffers.accepts(to, length, is_late)
     }
 
-    /// Handles the node's answer to a report. If a shutdown would not wait as long as publishers do,
-    /// nothing is buffered.
+    /// Handles the node's answer to a report.
     pub(super) fn on_report_answered(&mut self, payload: &[u8]) {
         if let Some(grace) = Notice::read_grace(payload) {
-            self.buffers.is_grace_enough = grace >= TICK + self.rtt.scale(NODE_PATIENCE);
+            self.buffers.on_grace(grace, self.rtt);
         }
     }
 
@@ -72,8 +69,7 @@ impl TopicServer {
             }
         }
 
-        let has_unsent = awaits_reply || self.buffers.has_unconfirmed();
-        if mem::replace(&mut self.buffers.is_reported, has_unsent) != has_unsent {
+        if let Some(has_unsent) = self.buffers.due_report(awaits_reply) {
             Notice::report_unsent(cx, has_unsent);
         }
         if has_released {
