@@ -5,7 +5,7 @@
 //! only for every 32nd send of a handle, and for each batch that it takes from a mailbox.
 //!
 //! A *slow* loop would then keep its thread for seconds, so it also pays a unit for each slow step.
-//! The [`Pace`] is measured for the whole thread, because a loop may use many handles. A task that
+//! The [`Speed`] is measured for the whole thread, because a loop may use many handles. A task that
 //! has merely slept, or was preempted, pays one unit for that gap, and its next burst is still fast.
 //!
 //! A unit that is due stays due until it is paid. So once an operation has been refused, no later
@@ -13,7 +13,9 @@
 //! step on to the next.
 //!
 //! Only tokio's budget may cause these yields. A future that woke itself would let a later branch
-//! of a biased `select!` win, and the runtime would not poll for I/O.
+//! of a biased `select!` win, and the runtime would not poll for I/O. The exception is [`yield_once`]. Only
+//! the event loop and the tasks of connections use it. They never run inside an application's `select!`,
+//! and their own I/O and channels still spend the budget.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -35,7 +37,7 @@ const SLOW_WINDOW: u32 = 8;
 const SLOW_OPERATION: Duration = Duration::from_micros(16);
 
 thread_local! {
-    static PACE: Pace = const { Pace::new() };
+    static SPEED: Speed = const { Speed::new() };
 }
 
 /// Makes a loop of a handle's sends and other requests yield.
@@ -47,12 +49,13 @@ pub(crate) struct Budget(AtomicU8);
 pub(crate) struct Unit(RestoreOnPending);
 
 /// How fast a thread does operations. While they are slow, it reads the clock at each of them.
-struct Pace {
+struct Speed {
     /// The operations of the current window.
     count: Cell<u32>,
     /// When that window began, on tokio's clock.
     began: Cell<Option<Instant>>,
-    is_slow: Cell<bool>,
+    /// Whether each operation reads the clock, as it does for a while after a slow step.
+    is_measuring_each: Cell<bool>,
     /// Whether the next operation must pay a unit, after a slow step or a refusal.
     is_unit_due: Cell<bool>,
 }
@@ -87,16 +90,16 @@ impl Unit {
     #[inline]
     pub(crate) fn pay(self) {
         self.0.made_progress();
-        PACE.with(|pace| pace.is_unit_due.set(false));
+        SPEED.with(|speed| speed.is_unit_due.set(false));
     }
 }
 
-impl Pace {
+impl Speed {
     const fn new() -> Self {
         Self {
             count: Cell::new(FAST_WINDOW),
             began: Cell::new(None),
-            is_slow: Cell::new(false),
+            is_measuring_each: Cell::new(false),
             is_unit_due: Cell::new(false),
         }
     }
@@ -105,14 +108,15 @@ impl Pace {
     #[inline]
     fn on_operation(&self, must_measure: bool, clock: impl FnOnce() -> Instant) -> bool {
         let count = self.count.replace(self.count.get() + 1);
-        (count >= FAST_WINDOW || self.is_slow.get() || must_measure) && self.measure(count, clock())
+        (count >= FAST_WINDOW || self.is_measuring_each.get() || must_measure)
+            && self.measure(count, clock())
     }
 
     #[cold]
     fn measure(&self, count: u32, now: Instant) -> bool {
         let limit = SLOW_OPERATION * count.max(SLOW_WINDOW);
         let is_slow = self.began.get().is_some_and(|began| now.duration_since(began) >= limit);
-        self.is_slow.set(is_slow || count < SLOW_WINDOW);
+        self.is_measuring_each.set(is_slow || count < SLOW_WINDOW);
         if is_slow || count >= FAST_WINDOW {
             self.began.set(Some(now));
             self.count.set(1);
@@ -150,7 +154,7 @@ pub(crate) fn poll_paced<T>(
 #[inline]
 pub(crate) fn poll_own_step(cx: &mut Context<'_>) -> Poll<()> {
     let must_measure = false;
-    if PACE.with(|pace| pace.on_operation(must_measure, Instant::now)) {
+    if SPEED.with(|speed| speed.on_operation(must_measure, Instant::now)) {
         ready!(poll_unit(cx)).pay();
     }
     Poll::Ready(())
@@ -160,7 +164,7 @@ pub(crate) fn poll_own_step(cx: &mut Context<'_>) -> Poll<()> {
 /// operation then overtakes none that was refused.
 #[inline]
 pub(crate) fn poll_debt(cx: &mut Context<'_>) -> Poll<()> {
-    if PACE.with(|pace| pace.is_unit_due.get()) {
+    if SPEED.with(|speed| speed.is_unit_due.get()) {
         ready!(poll_unit(cx)).pay();
     }
     Poll::Ready(())
@@ -183,7 +187,7 @@ pub(crate) fn poll_due_unit(cx: &mut Context<'_>) -> Poll<Option<Unit>> {
 pub(crate) fn poll_unit(cx: &mut Context<'_>) -> Poll<Unit> {
     let polled = coop::poll_proceed(cx);
     if polled.is_pending() {
-        PACE.with(|pace| pace.is_unit_due.set(true));
+        SPEED.with(|speed| speed.is_unit_due.set(true));
     }
     polled.map(Unit)
 }
@@ -201,11 +205,11 @@ pub(crate) fn pay_units(count: usize) {
 
 /// Forgets what this thread has done, so that a simulation does not depend on the one before it.
 pub(crate) fn reset_pace() {
-    PACE.with(|pace| {
-        pace.count.set(FAST_WINDOW);
-        pace.began.set(None);
-        pace.is_slow.set(false);
-        pace.is_unit_due.set(false);
+    SPEED.with(|speed| {
+        speed.count.set(FAST_WINDOW);
+        speed.began.set(None);
+        speed.is_measuring_each.set(false);
+        speed.is_unit_due.set(false);
     });
 }
 
@@ -214,9 +218,9 @@ pub(crate) fn reset_pace() {
 fn is_unit_due() -> bool {
     // A slow loop over a channel of tokio reaches this operation only once that channel is refused.
     let must_measure = !coop::has_budget_remaining();
-    PACE.with(|pace| {
-        pace.on_operation(must_measure, Instant::now);
-        pace.is_unit_due.get()
+    SPEED.with(|speed| {
+        speed.on_operation(must_measure, Instant::now);
+        speed.is_unit_due.get()
     })
 }
 
@@ -246,13 +250,13 @@ mod tests {
 
     /// Does an operation after each of these delays. Returns the slow steps and the clock reads.
     fn run(delays: impl IntoIterator<Item = Duration>) -> (u32, u32) {
-        let pace = Pace::new();
+        let speed = Speed::new();
         let mut now = Instant::now();
         let mut steps = 0;
         let mut reads = 0;
         for delay in delays {
             now += delay;
-            steps += u32::from(pace.on_operation(false, || {
+            steps += u32::from(speed.on_operation(false, || {
                 reads += 1;
                 now
             }));

@@ -30,6 +30,11 @@ pub(super) enum Search {
 }
 
 impl Search {
+    /// Whether the cluster is a full mesh, which is the only overlay that needs no search.
+    pub(super) const fn is_full_mesh(self) -> bool {
+        matches!(self, Self::NotNeeded)
+    }
+
     pub(super) const fn is_due(self) -> bool {
         matches!(self, Self::Due)
     }

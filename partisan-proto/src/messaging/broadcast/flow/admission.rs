@@ -94,14 +94,18 @@ impl Admission {
 
     /// How much weight this node can broadcast before it may have to wait for acknowledgments.
     pub(crate) fn credit(flow: &FlowControl, me: Instance, config: &Config) -> u64 {
-        let Some(own) = flow.windows.all.get(&me) else { return u64::MAX };
+        const UNLIMITED: u64 = u64::MAX;
+
+        let Some(own) = flow.windows.all.get(&me) else { return UNLIMITED };
         let left = |cursor: &Cursor| {
             let refill = if cursor.waits_for.is_some() { own.gauge.refill() } else { 0 };
             cursor.offset.saturating_add(cursor.credit).saturating_sub(own.pins.end()).max(refill)
         };
+        // The best link counts, because a sender goes on as long as one link takes all of its messages.
+        // The gauge limits how far the others can fall behind.
         let of_links =
-            flow.links.values().map(|link| link.cursors.get(&me).map_or(u64::MAX, left)).max();
-        own.gauge.credit(capacity(config)).min(of_links.unwrap_or(u64::MAX))
+            flow.links.values().map(|link| link.cursors.get(&me).map_or(UNLIMITED, left)).max();
+        own.gauge.credit(capacity(config)).min(of_links.unwrap_or(UNLIMITED))
     }
 
     /// Refuses a broadcast, and remembers to say when it can be retried.

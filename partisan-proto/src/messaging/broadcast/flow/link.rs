@@ -44,7 +44,9 @@ pub(super) struct Cursor {
     pub(super) received: u64,
     /// The offset of the first message after `received`.
     pub(super) offset: u64,
+    /// How much weight it accepts after `offset`.
     pub(super) credit: u64,
+    /// The node that it waits for, if that is why its credit is low. It may be the neighbor itself.
     pub(super) waits_for: Option<NodeId>,
     /// Whether it wants the payloads, if it has overridden the tree.
     pub(super) push: Option<bool>,

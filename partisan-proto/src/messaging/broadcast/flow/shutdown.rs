@@ -24,6 +24,10 @@ const SHUTDOWN_TICK: Duration = Duration::from_millis(10);
 /// its tree needed repairs.
 const SPREAD_TIME: Duration = Duration::from_secs(10);
 
+/// The last flush sends a whole backlog to at most this many children. That bounds the memory of the
+/// driver's copies, whatever the number of neighbors.
+const MAX_FLUSHED_BACKLOGS: u64 = 4;
+
 /// The messages of an origin that a neighbor has not acknowledged, and that are neither queued nor
 /// counted as in flight.
 struct Lacking {
@@ -139,21 +143,24 @@ impl Shutdown {
         };
         let (children, others): (Vec<_>, _) =
             lacking.into_iter().partition(|it| flow.links.get(&it.node).is_some_and(is_child));
-        let others = if needs_bypass { others } else { Vec::new() };
+        let bypass = if needs_bypass { others } else { Vec::new() };
         let origins = flow.windows.all.keys().filter(|origin| **origin != me);
         let forwarded = origins.flat_map(|origin| handover.lacking(*origin)).collect();
-
-        // History goes last, because the driver may not have the time to write everything.
         let history = flow.take_history();
-        let passes = [(children, None), (others, None), (forwarded, Some(me)), (history, None)];
 
         let backlog = cx.config.broadcast.cache.memory() + INITIAL_WINDOW;
-        let mut budget = 4 * backlog;
-        for (lacking, excluded) in passes {
+        let mut budget = MAX_FLUSHED_BACKLOGS * backlog;
+        let mut send = |lacking, excluded| {
+            flow.flush(cx, log, links, lacking, excluded, &mut budget);
             // The later passes may not be needed, so they get only what is left, but enough for one neighbor.
             budget = budget.max(backlog);
-            flow.flush(cx, log, links, lacking, excluded, &mut budget);
-        }
+        };
+        send(children, None);
+        send(bypass, None);
+        // This node's own messages have had their share.
+        send(forwarded, Some(me));
+        // History goes last, because the driver may not have the time to write everything.
+        send(history, None);
     }
 }
 

@@ -167,17 +167,21 @@ fn a_sender_waits_while_all_its_neighbors_have_other_suppliers() {
     let mut relay = Relay::new();
     (1..=8).for_each(|sequence| relay.forward(sequence));
     relay.flow.drop_queue(relay.child, origin());
+    let can_senders_wait = true;
+    let is_eager = |_| false;
+
+    // The sender waits while each neighbor lacks more than the initial window, which is four messages.
     for (received, must_wait) in [(1, true), (6, false)] {
         relay.acknowledge(relay.parent, received, INITIAL_WINDOW);
         let cx = relay.solo.cx();
         let handler = cx.handlers.get(message(7, 1).handler).unwrap();
-        let bottleneck = Admission::new(true).bottleneck(
+        let bottleneck = Admission::new(can_senders_wait).bottleneck(
             &relay.flow,
             origin(),
             cx.config,
             cx.routes,
             handler,
-            |_| false,
+            is_eager,
         );
         assert_eq!(bottleneck.is_some(), must_wait);
     }

@@ -181,7 +181,14 @@ fn a_failed_message_is_not_delivered_after_a_successor_from_another_node() {
 
 #[test]
 fn a_buffered_failed_message_is_delivered_in_order_or_never() {
-    for (seconds, expected) in [(70, [3, 8].as_slice()), (119, &[8])] {
+    // The ages of message 3 when its successor is sent. It has failed at both, and is still buffered.
+    // Headers list it only for `causal_patience`, and the buffer keeps it as long from its arrival.
+    let crate::config::DeliveryConfig { expire_after, causal_patience, .. } = config().delivery;
+    let delay = 20 * SECOND;
+    let while_listed = (expire_after + causal_patience) / 2;
+    let when_unlisted = delay + causal_patience - SECOND;
+
+    for (age, expected) in [(while_listed, [3, 8].as_slice()), (when_unlisted, &[8])] {
         let mut config = config();
         config.connections.keep_alive.enabled = false;
         let mut net = Net::mesh(4, &config);
@@ -193,16 +200,15 @@ fn a_buffered_failed_message_is_delivered_in_order_or_never() {
         net.settle();
         net.crash(3);
         send_causal(&mut net, 0, 1, 3);
-        // The message arrives late, so it is still buffered when headers stop listing it.
-        net.run_for(20 * SECOND);
+        net.run_for(delay);
         net.mute.clear();
-        net.run_for(seconds * SECOND);
+        net.run_for(age - delay);
 
         // This removes the old entries from the barrier.
         net.command(0, Command::CausalPast(LabelId::of(&label())));
         send_after_a_failure(&mut net);
         net.run_for(300 * SECOND);
 
-        assert_eq!(delivered(&mut net, 1), expected, "after {seconds} s");
+        assert_eq!(delivered(&mut net, 1), expected, "after {age:?}");
     }
 }

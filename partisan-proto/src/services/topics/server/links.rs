@@ -113,18 +113,16 @@ impl TopicServer {
         }
     }
 
-    /// Whether an earlier incarnation of a new server's node may have published behind a network partition,
-    /// although it was never absent here. A full mesh would have listed it as a member.
+    /// Whether this node may have missed the publications of a new server's predecessor, which is an
+    /// earlier incarnation of its node. One that ran only behind a network partition was never known here,
+    /// and so never absent. That cannot happen in a full mesh, which would have listed it as a member.
     fn may_have_unknown_predecessor(&self, cx: &ActorContext<'_>, server: ProcessId) -> bool {
         // The end of a known server of that node has its own gap or goodbye.
         let is_known = peer_on(&self.peers, server.node).is_some()
             || self.departed.keys().any(|(other, _)| other.node == server.node);
         // A predecessor that ended before this node started, or before any subscription returned, missed nobody.
         let has_subscribers = self.subscriptions.confirmed > 0 && self.subscriptions.topics() > 0;
-        !matches!(self.search, Search::NotNeeded)
-            && has_subscribers
-            && server.birth > cx.me().birth
-            && !is_known
+        !self.search.is_full_mesh() && has_subscribers && server.birth > cx.me().birth && !is_known
     }
 
     /// Handles contact with a node that may have been absent. Reports a gap if it may have
