@@ -8,6 +8,7 @@ mod broadcasting;
 mod buffering;
 mod links;
 mod publishing;
+mod readiness;
 
 use alloc::vec::Vec;
 
@@ -28,8 +29,8 @@ use super::rounds::Rounds;
 use super::search::Search;
 use super::subscriptions::Subscriptions;
 use super::{
-    MAX_TOPICS, MAX_WAITING, NODE_PATIENCE, TOPIC_SERVER, TopicCall, TopicCounts, TopicName,
-    TopicRefusal, TopicReply,
+    MAX_TOPICS, MAX_WAITING, TOPIC_SERVER, TopicCall, TopicCounts, TopicName, TopicRefusal,
+    TopicReply,
 };
 use crate::interface::{NodeFilter, ReachNews, Signal};
 use crate::processes::ActorContext;
@@ -45,9 +46,6 @@ use crate::types::{
     CloseReason, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo,
 };
 
-/// The longest that publications wait for the interests of other nodes, after the server has
-/// started or its node was isolated.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of the slow timer, which starts sweeps and cleans up. It is also how long the last
 /// publications of a departed server have to arrive.
 pub(super) const TICK: Duration = Duration::from_secs(1);
@@ -368,67 +366,8 @@ impl TopicServer {
         self.rtt = cx.rtt();
         self.poll_buffers(cx);
         let Some(elapsed) = self.catch_up_since.map(|since| cx.now().since(since)) else { return };
-
-        // A node is ready with its first session. It may still be dialing the rest of a full mesh, or
-        // be replacing a first neighbor that has dropped it.
-        let is_joining = elapsed < cx.rtt().scale(NODE_PATIENCE)
-            && match self.search {
-                Search::NotNeeded => self.absent.has_unreached(),
-                Search::Due => cx.rtt().is_measured(),
-                Search::Sent { .. } => false,
-            };
-        let discovery = &self.discovery;
-        let is_catching_up = elapsed < cx.rtt().scale(CATCH_UP_TIMEOUT);
-        // The answers to the search may be late or lost. Only the directory tells which are missing.
-        let is_loading = !self.is_ready
-            && is_catching_up
-            && self.search.is_open(self.read_up_to, self.rtt)
-            && discovery.directory.is_loading(cx.me());
-        let may_find_more = is_joining
-            || is_loading
-            || discovery.is_awaited(cx.now(), cx.rtt())
-            || (self.search.is_awaited(cx.now(), cx.rtt()) && !discovery.is_alone());
-
-        // A subscription is confirmed once the slowest of the awaited peers knows of it.
-        if self.subscriptions.has_unconfirmed() && !may_find_more {
-            let awaited = self.peers.iter().filter(|(_, peer)| !peer.is_late(cx.now(), cx.rtt()));
-            let awaited = awaited
-                .filter(|(server, peer)| discovery.is_connected(server.node) || !peer.is_silent);
-            let confirmed = awaited.map(|(_, peer)| peer.confirmed.unwrap_or(0)).min();
-            self.subscriptions.on_confirmed(cx, confirmed.unwrap_or(u64::MAX));
-        }
-
-        let is_ready = !is_catching_up || !(may_find_more || self.awaits_interests(cx.now()));
-
-        let was_ready = core::mem::replace(&mut self.is_ready, is_ready);
-        if is_ready && !was_ready {
-            // Send the receipt before the first publication. Otherwise its receivers would report a
-            // needless gap.
-            if self.rounds.pending_receipt.is_some() {
-                self.send_receipt(cx);
-            }
-            self.publish_all_queued(cx);
-        }
-        if is_ready {
-            self.awaiting_ready.drain(..).for_each(|caller| caller.reply(cx, &TopicReply::Done));
-        }
-
+        self.update_readiness(cx, elapsed);
         self.set_timers(cx);
-    }
-
-    /// Whether publications wait for the interests of a known server.
-    fn awaits_interests(&self, now: Instant) -> bool {
-        // A busy server must not skip a peer that it has asked late, or whose answer is in its mailbox.
-        // If no neighbor has answered, the search itself has already waited for that.
-        let can_skip = !self.search.is_open(self.read_up_to, self.rtt)
-            || self.discovery.direct_peers().next().is_none();
-        self.peers.iter().any(|(server, peer)| {
-            // Unless the peer is on hold, an exchange with it is in flight or about to begin.
-            let is_next = !peer.is_held();
-            let is_asked = self.rounds.has_newcomers || peer.round_state.is_asked() || is_next;
-            let is_skipped = can_skip && peer.is_late(now, self.rtt);
-            !peer.is_known && !is_skipped && (is_asked || self.discovery.is_connected(server.node))
-        })
     }
 
     /// Sets each timer only if something depends on it, so that an idle server never wakes.

@@ -14,7 +14,8 @@
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-use super::{CATCH_UP_TIMEOUT, TICK, TopicServer, broadcasting};
+use super::readiness::CATCH_UP_TIMEOUT;
+use super::{TICK, TopicServer, broadcasting};
 use crate::interface::Dissemination;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
