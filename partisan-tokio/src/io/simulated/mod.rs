@@ -8,6 +8,7 @@
 mod activity;
 mod addresses;
 mod pause;
+mod regions;
 mod running;
 mod stream;
 mod suspend;
@@ -31,6 +32,7 @@ pub use self::activity::{Disturbance, NodeActivity};
 use self::addresses::Addresses;
 use self::pause::Pauses;
 pub(crate) use self::pause::TaskKind;
+use self::regions::Regions;
 pub(crate) use self::running::Program;
 use self::stream::{Pipe, connection};
 pub(crate) use self::stream::{SimulatedListener, SimulatedStream};
@@ -101,6 +103,7 @@ struct State {
     cuts: Vec<(IpAddr, IpAddr)>,
     /// The bandwidth limits of throttled links, in bytes per second.
     slow: OrderedMap<(IpAddr, IpAddr), u64>,
+    regions: Regions,
     /// The ID of the next pipe. Each connection uses two.
     next_pipe_id: u64,
     /// The pipes of all connections, one for each direction.
@@ -193,6 +196,7 @@ impl SimulatedNetwork {
             listeners: OrderedMap::new(),
             cuts: Vec::new(),
             slow: OrderedMap::new(),
+            regions: Regions::default(),
             next_pipe_id: 0,
             pipes: Vec::new(),
             observers: Vec::new(),
@@ -200,7 +204,8 @@ impl SimulatedNetwork {
         })))
     }
 
-    /// Sets the minimum and maximum one-way latency.
+    /// Sets the minimum and maximum one-way latency. [`SimulatedNetwork::set_region_latency`] overrides
+    /// it for some nodes.
     #[must_use]
     pub fn latency(self, min: Duration, max: Duration) -> Self {
         self.0.lock().latency = (min, max.max(min));
@@ -258,14 +263,14 @@ impl SimulatedNetwork {
         state.on_disturbance(from, Disturbance::Slow(to), bytes_per_second.is_some());
     }
 
-    /// Heals all partitions, and removes the bandwidth limits of all links.
+    /// Heals all partitions, and removes the limits of [`SimulatedNetwork::slow`].
     pub fn heal(&self) {
         let mut state = self.0.lock();
         let cuts = std::mem::take(&mut state.cuts);
         let slow = std::mem::take(&mut state.slow).into_keys().collect();
         for (links, kind) in [(cuts, Disturbance::Cut as fn(_) -> _), (slow, Disturbance::Slow)] {
-            for (from, to) in links {
-                if let Some((from, to)) = state.node_at(from).zip(state.node_at(to)) {
+            for link in links {
+                if let Some((from, to)) = state.nodes_at(link) {
                     let is_on = false;
                     state.on_disturbance(from, kind(to), is_on);
                 }
@@ -277,9 +282,15 @@ impl SimulatedNetwork {
 
     /// Delivers all data in flight now. Otherwise data that was sent on a throttled link keeps its
     /// arrival time, and may block its connection long after the limit is removed.
+    ///
+    /// Data between regions still takes their latency, and shares their bandwidth.
     #[doc(alias = "flush")]
     pub fn hasten(&self) {
-        self.pipes().iter().for_each(|pipe| pipe.lock().hasten());
+        for shared in self.pipes() {
+            let mut pipe = shared.lock();
+            pipe.hasten(self);
+            self.forward(&shared, &mut pipe);
+        }
     }
 
     /// Breaks all connections between two nodes. They can connect again at once.
@@ -370,7 +381,11 @@ impl SimulatedNetwork {
 
     /// Wakes both ends of every connection, so that they recheck for partitions and pauses.
     fn wake(&self) {
-        self.pipes().iter().for_each(|pipe| pipe.lock().wake());
+        for shared in self.pipes() {
+            let mut pipe = shared.lock();
+            pipe.wake();
+            self.forward(&shared, &mut pipe);
+        }
     }
 
     fn is_cut(&self, from: IpAddr, to: IpAddr) -> bool {
@@ -391,8 +406,8 @@ impl SimulatedNetwork {
         !is_off && !self.is_cut(here, there) && !self.is_cut(there, here)
     }
 
-    fn delay(&self) -> Duration {
-        self.0.lock().delay()
+    fn delay(&self, link: (IpAddr, IpAddr)) -> Duration {
+        self.0.lock().delay(link)
     }
 
     fn uplink(&self, machine: IpAddr) -> Option<Uplink> {
@@ -427,7 +442,7 @@ impl SimulatedNetwork {
             .slow
             .get(&link)
             .map_or(Duration::ZERO, |speed| Duration::from_secs_f64(length as f64 / *speed as f64));
-        (departure + state.delay()).max(earliest) + transfer
+        (departure + state.delay(link)).max(earliest) + transfer
     }
 
     /// Records a write that is lost because the other end of the connection has lost power.
@@ -521,14 +536,14 @@ impl SimulatedNetwork {
         let here = self.0.lock().address(from);
         let to = self.route(from, to);
         // The two delays model the SYN and its response.
-        sleep(self.delay()).await;
+        sleep(self.delay((here, to.ip()))).await;
         while !self.is_reachable(here, to.ip()) {
             sleep(DIAL_RETRY_INTERVAL).await;
         }
         let listener = self.0.lock().listeners.get(&to).cloned();
         let (client, server) = self.connection(here, to.ip());
         let accepted = listener.is_some_and(|listener| listener.send(server).is_ok());
-        sleep(self.delay()).await;
+        sleep(self.delay((to.ip(), here))).await;
         if accepted { Ok(client) } else { Err(ErrorKind::ConnectionRefused.into()) }
     }
 
@@ -585,13 +600,17 @@ impl State {
         self.host_at(at).map(|host| host.node)
     }
 
-    fn delay(&mut self) -> Duration {
-        let (min, max) = self.latency;
+    fn nodes_at(&self, (from, to): (IpAddr, IpAddr)) -> Option<(NodeId, NodeId)> {
+        self.node_at(from).zip(self.node_at(to))
+    }
+
+    fn delay(&mut self, link: (IpAddr, IpAddr)) -> Duration {
+        let (min, max) = self.region_latency(link).unwrap_or(self.latency);
         min + self.random.up_to(max - min)
     }
 
-    fn emit_sent(&mut self, direction: u64, (from, to): (IpAddr, IpAddr), data: &[u8]) {
-        if let Some((from, to)) = self.node_at(from).zip(self.node_at(to)) {
+    fn emit_sent(&mut self, direction: u64, link: (IpAddr, IpAddr), data: &[u8]) {
+        if let Some((from, to)) = self.nodes_at(link) {
             self.emit(NetworkEvent::Sent { direction, from, to, data });
         }
     }

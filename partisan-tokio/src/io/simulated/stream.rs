@@ -43,6 +43,11 @@ pub(super) struct Pipe {
     pub(super) to: IpAddr,
     /// The writes that wait for the sender's uplink.
     pub(super) unsent: VecDeque<Bytes>,
+    /// The writes that wait for the link between two regions, each with the time at which it leaves its
+    /// machine.
+    pub(super) queued: VecDeque<(Instant, Bytes)>,
+    /// Whether this pipe waits for a turn on that link, or has the turn.
+    pub(super) is_in_line: bool,
     /// The writes in flight, each with its arrival time.
     in_flight: VecDeque<(Instant, Bytes)>,
     bytes: usize,
@@ -64,6 +69,8 @@ impl Pipe {
             from,
             to,
             unsent: VecDeque::new(),
+            queued: VecDeque::new(),
+            is_in_line: false,
             in_flight: VecDeque::new(),
             bytes: 0,
             is_shut: false,
@@ -84,7 +91,12 @@ impl Pipe {
         self.from == host || self.to == host
     }
 
-    /// Puts a write in flight, which leaves its machine at `departure`.
+    /// Whether TCP would send no more of this pipe's data.
+    pub(super) const fn is_broken(&self) -> bool {
+        self.is_reset || self.is_lost || self.is_closed
+    }
+
+    /// Puts a write in flight, which has passed all shared links at `departure`.
     pub(super) fn depart(&mut self, network: &SimulatedNetwork, data: Bytes, departure: Instant) {
         // Keep the stream FIFO: this write must not arrive before the previous one.
         let earliest = self.in_flight.back().map_or(departure, |(last, _)| *last);
@@ -93,11 +105,21 @@ impl Pipe {
         self.reader.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Delivers all data in flight now.
-    pub(super) fn hasten(&mut self) {
+    /// Delivers all data in flight now, or as soon as the regions of its ends allow.
+    pub(super) fn hasten(&mut self, network: &SimulatedNetwork) {
         let now = Instant::now();
-        self.in_flight.iter_mut().for_each(|(at, _)| *at = now.min(*at));
-        self.in_flight.extend(self.unsent.drain(..).map(|data| (now, data)));
+        let state = network.0.lock();
+        let link = (self.from, self.to);
+        let soon = state.region_latency(link).map_or(now, |(min, _)| now + min);
+        self.in_flight.iter_mut().for_each(|(at, _)| *at = soon.min(*at));
+
+        let unsent = self.unsent.drain(..);
+        if state.region_link(link).is_some() || !self.queued.is_empty() {
+            self.queued.extend(unsent.map(|data| (now, data)));
+        } else {
+            self.in_flight.extend(unsent.map(|data| (soon, data)));
+        }
+        drop(state);
         self.wake();
     }
 
@@ -196,7 +218,8 @@ impl SimulatedStream {
         }
 
         // A sender that has lost power sends no FIN, so the reader sees no end of file.
-        let has_ended = pipe.is_shut && !pipe.is_lost && pipe.unsent.is_empty();
+        let is_drained = pipe.unsent.is_empty() && pipe.queued.is_empty();
+        let has_ended = pipe.is_shut && !pipe.is_lost && is_drained;
         match pipe.in_flight.front_mut() {
             None if has_ended => Ok(Ok(())),
             None => Err(None),
@@ -271,7 +294,10 @@ impl AsyncWrite for SimulatedStream {
                 pipe.unsent.push_back(data);
                 _ = uplink.send(Arc::clone(&self.outgoing));
             }
-            None => pipe.depart(&self.network, data, Instant::now()),
+            None => {
+                pipe.queued.push_back((Instant::now(), data));
+                self.network.forward(&self.outgoing, &mut pipe);
+            }
         }
         Poll::Ready(Ok(length))
     }

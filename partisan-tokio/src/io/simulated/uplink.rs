@@ -17,10 +17,10 @@ use crate::types::sync::Mutex;
 
 /// The resolution of tokio's timers. An uplink schedules this far ahead, so that it never idles
 /// while it waits for a timer.
-const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
+pub(super) const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
 
 /// The bytes that a connection may send in one turn, whatever the size of its writes.
-const QUANTUM: usize = 16 << 10;
+pub(super) const QUANTUM: usize = 16 << 10;
 
 /// Hands an uplink the pipes that begin to have unsent data.
 pub(super) type Uplink = mpsc::UnboundedSender<Arc<Mutex<Pipe>>>;
@@ -68,8 +68,9 @@ async fn transmit(
                 allowance -= data.len();
                 let transfer = Duration::from_secs_f64(data.len() as f64 / speed as f64);
                 busy_until = busy_until.max(Instant::now()) + transfer;
-                pipe.depart(&network, data, busy_until);
+                pipe.queued.push_back((busy_until, data));
             }
+            network.forward(&shared, &mut pipe);
             !pipe.unsent.is_empty()
         };
 
