@@ -161,6 +161,10 @@ impl core::fmt::Debug for Secret {
 pub struct ConnectionsConfig {
     /// The timeout for dialing one address. Default 1 s (Partisan's connect timeout). The tokio
     /// driver waits at least 3 s, so that one lost packet does not fail a dial.
+    ///
+    /// An [`Endpoint`](crate::endpoint::Endpoint) tries one address at a time, and makes one deliberate
+    /// exception so that it reaches a distant peer. After a dial has failed at all addresses, those that
+    /// timed out go last and get at least 3 s, for as long as they need more than this timeout.
     #[serde(with = "duration_text")]
     pub dial_timeout: Duration,
     /// The timeout for a handshake, counted from the opening of the connection. It also limits how

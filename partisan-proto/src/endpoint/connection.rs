@@ -2,17 +2,17 @@
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::sync::Arc;
 
 use bytes::BytesMut;
 
+use super::dial::Dial;
 use super::queue::SendQueue;
 use super::tls::{Encryptor, Session};
 use crate::connections::QueueLimits;
 use crate::interface::{Share, TlsBinding};
 use crate::processes::mailbox::Patience;
 use crate::types::usage::TimedUsage;
-use crate::types::{Address, CloseReason, Duration, Instant, NodeId, TlsError};
+use crate::types::{CloseReason, Instant, NodeId, TlsError};
 use crate::wire::{self, Decoded, FEATURE_TLS, Frame, Frames, Hello, MIN_FRAME_LIMIT, Role};
 
 /// One connection, from the time it is dialed or accepted until its socket is dropped.
@@ -55,8 +55,8 @@ pub(super) struct Connection {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The driver is dialing `addresses[next - 1]`.
-    Dialing { addresses: Arc<[Address]>, next: usize, timeout: Duration },
+    /// The driver is dialing one of the peer's addresses.
+    Dialing(Box<Dial>),
     /// Frames travel both ways.
     Open,
     /// The node has closed the connection, and the send queue is being flushed. If `lingers`, the

@@ -124,6 +124,7 @@
 //! already granted. Dropping a `Listener` ends its subscription, group memberships and leases.
 
 mod connection;
+mod dial;
 mod discovery;
 mod frames;
 mod group_sends;
@@ -172,6 +173,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use self::connection::Connection;
+use self::dial::SlowAddresses;
 use self::discovery::Discoveries;
 use self::frames::Interposition;
 use self::group_sends::GroupSends;
@@ -237,6 +239,7 @@ pub struct Endpoint {
 
     connections: OrderedMap<ConnectionId, Connection>,
     accepted: u64,
+    slow_addresses: SlowAddresses,
     /// The deadlines of connections that are dialing or closing.
     deadlines: OrderedSet<(Instant, ConnectionId)>,
     /// The connections whose next frame is blocked by a full receiver.
@@ -340,6 +343,7 @@ impl Endpoint {
             has_full_subscriber: false,
             connections: OrderedMap::new(),
             accepted: 0,
+            slow_addresses: SlowAddresses::default(),
             deadlines: OrderedSet::new(),
             blocked: OrderedSet::new(),
             next_reads: OrderedSet::new(),
@@ -610,7 +614,7 @@ impl Endpoint {
 
         match action {
             Action::Open { connection, addresses, timeout } => {
-                self.dial(connection, addresses, timeout);
+                self.dial(connection, &addresses, timeout);
             }
             Action::Send { connection, frame } => self.interpose(connection, Side::Sending, frame),
             Action::Close { connection, flush, .. } => self.close(connection, flush),

@@ -1,9 +1,10 @@
 //! The socket interface for drivers, and the life cycle of a connection from dial to close.
 
-use alloc::sync::Arc;
+use alloc::boxed::Box;
 use core::net::IpAddr;
 
 use super::connection::{Connection, Phase};
+use super::dial::Dial;
 use super::{Endpoint, Io};
 use crate::connections::HEARD_EVERY;
 use crate::interface::Event;
@@ -33,9 +34,10 @@ impl Endpoint {
     /// The socket of an [`Io::Connect`] is connected.
     pub fn on_connected(&mut self, now: Instant, id: ConnectionId) {
         self.set_time(now);
-        if let Some(Connection { phase: phase @ Phase::Dialing { .. }, .. }) =
-            self.connections.get_mut(&id)
+        if let Some(Connection { phase, .. }) = self.connections.get_mut(&id)
+            && let Phase::Dialing(dial) = phase
         {
+            dial.on_connected(self.now, &mut self.slow_addresses);
             *phase = Phase::Open;
             self.set_deadline(id, None);
             self.begin_handshake(id, Event::Opened { connection: id });
@@ -45,7 +47,7 @@ impl Endpoint {
     /// The socket of an [`Io::Connect`] did not connect. The endpoint tries the next address.
     pub fn on_connect_failed(&mut self, now: Instant, id: ConnectionId, error: OpenError) {
         self.set_time(now);
-        if let Some(Connection { phase: Phase::Dialing { .. }, .. }) = self.connections.get(&id) {
+        if let Some(Connection { phase: Phase::Dialing(_), .. }) = self.connections.get(&id) {
             self.io.push_back(Io::Close(id));
             self.dial_next(id, error);
             self.run_to_completion();
@@ -58,7 +60,7 @@ impl Endpoint {
     /// Returns `None` if the socket must not be read now, because a receiver is full or it is the
     /// turn of other sockets. [`Io::Read`] signals when to resume.
     pub fn read_buffer(&mut self, id: ConnectionId) -> Option<&mut [u8]> {
-        let is_dialing = matches!(self.connections.get(&id)?.phase, Phase::Dialing { .. });
+        let is_dialing = matches!(self.connections.get(&id)?.phase, Phase::Dialing(_));
         let is_paused = is_dialing || self.blocked.contains(&id) || self.next_reads.contains(&id);
         (!is_paused).then_some(&mut self.read_buffer)
     }
@@ -69,7 +71,7 @@ impl Endpoint {
         self.set_time(now);
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match (&mut connection.phase, count) {
-            (Phase::Dialing { .. }, _) => {}
+            (Phase::Dialing(_), _) => {}
             (Phase::Open, 0) => self.fail(id, CloseReason::ClosedByPeer),
             (Phase::Open, _) => self.on_bytes(id, count.min(self.read_buffer.len())),
             // The peer has closed its side, so there is no need to linger after the flush.
@@ -88,7 +90,7 @@ impl Endpoint {
     pub fn on_broken(&mut self, now: Instant, id: ConnectionId) {
         self.set_time(now);
         match self.connections.get(&id).map(|connection| &connection.phase) {
-            Some(Phase::Dialing { .. }) => self.on_connect_failed(now, id, OpenError::System),
+            Some(Phase::Dialing(_)) => self.on_connect_failed(now, id, OpenError::System),
             Some(Phase::Open) => self.fail(id, CloseReason::Broken),
             Some(Phase::Flushing { .. } | Phase::Lingering) => self.release(id),
             None => {}
@@ -176,8 +178,8 @@ impl Endpoint {
         }
     }
 
-    pub(super) fn dial(&mut self, id: ConnectionId, addresses: Arc<[Address]>, timeout: Duration) {
-        let phase = Phase::Dialing { addresses, next: 0, timeout };
+    pub(super) fn dial(&mut self, id: ConnectionId, addresses: &[Address], timeout: Duration) {
+        let phase = Phase::Dialing(Box::new(Dial::new(addresses, timeout, &self.slow_addresses)));
         self.connections.insert(id, Connection::new(self.now, phase, self.limits.queue));
         // This error is reported only if there is no address to try.
         self.dial_next(id, OpenError::NoAddress);
@@ -185,17 +187,15 @@ impl Endpoint {
 
     /// Dials the next address. If there is none, the dial fails with the `error` of the last one.
     fn dial_next(&mut self, id: ConnectionId, error: OpenError) {
-        let Some(Connection { phase: Phase::Dialing { addresses, next, timeout }, .. }) =
-            self.connections.get_mut(&id)
+        let Some(Connection { phase: Phase::Dialing(dial), .. }) = self.connections.get_mut(&id)
         else {
             return;
         };
-        let Some(address) = addresses.get(*next).cloned() else {
+        let Some((address, deadline)) = dial.next_attempt(self.now, &mut self.slow_addresses)
+        else {
             self.remove_connection(id);
             return self.feedback.push_back(Event::OpenFailed { connection: id, error });
         };
-        *next += 1;
-        let deadline = self.now + *timeout;
         self.set_deadline(id, Some(deadline));
         self.io.push_back(Io::Connect(id, address));
     }
@@ -207,7 +207,7 @@ impl Endpoint {
         {
             self.deadlines.pop_first();
             match self.connections.get(&id).map(|connection| &connection.phase) {
-                Some(Phase::Dialing { .. }) => {
+                Some(Phase::Dialing(_)) => {
                     self.on_connect_failed(self.now, id, OpenError::TimedOut);
                 }
                 _ => self.release(id),
@@ -229,7 +229,7 @@ impl Endpoint {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match connection.phase {
             Phase::Open if flush => connection.begin_flush(connection.has_handshake() || has_room),
-            Phase::Open | Phase::Dialing { .. } => return self.release(id),
+            Phase::Open | Phase::Dialing(_) => return self.release(id),
             Phase::Flushing { .. } | Phase::Lingering => return,
         }
 
