@@ -285,6 +285,11 @@ impl Connections {
         self.engine.peers.get(node).map(Peer::info)
     }
 
+    /// The latest round trip of the session with a node. Its handshake gives the first one.
+    pub(crate) fn round_trip(&self, node: NodeId) -> Option<Duration> {
+        self.engine.peers.session(node).map(|session| session.rtt_sample)
+    }
+
     pub(crate) fn is_outside_overlay(&self, node: NodeId) -> bool {
         self.engine.peers.is_outside_overlay(node)
     }

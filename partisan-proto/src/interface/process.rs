@@ -354,6 +354,9 @@ pub enum ReachNews {
     /// This node is a server of a star, and its clients may wait this long before they dial it again. Sent
     /// once, like `NeighborsChange`.
     ClientBackoff(Duration),
+    /// The round trip to that node, if it exceeds 25 ms. Sent just before its [`Signal::NodeUp`], to a
+    /// service that declares the need.
+    Distant(NodeId, Duration),
 }
 
 impl ProcessAct {

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::{Context, Lane, Parcel};
 use crate::types::rtt::Rtt;
-use crate::types::{CommandError, ConnectionId, Member, NodeId, NodeSpec};
+use crate::types::{CommandError, ConnectionId, Duration, Member, NodeId, NodeSpec};
 use crate::wire::Frame;
 
 /// Sends payload frames, and reports who is connected and who is a member. The node implements it,
@@ -27,6 +27,11 @@ pub(crate) trait Transport {
     /// The node's estimate of the round trip.
     fn rtt(&self) -> Rtt {
         Rtt::default()
+    }
+
+    /// The round trip to one connected peer.
+    fn round_trip(&self, _node: NodeId) -> Option<Duration> {
+        None
     }
 
     /// The spec of a connected peer.

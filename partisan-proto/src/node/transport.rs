@@ -8,7 +8,7 @@ use crate::interface::{Context, Lane, Parcel, RelayTransport, Share, Transport};
 use crate::membership::Manager;
 use crate::messaging::relay::Relay;
 use crate::types::rtt::Rtt;
-use crate::types::{CommandError, ConnectionId, Member, NodeId, NodeSpec};
+use crate::types::{CommandError, ConnectionId, Duration, Member, NodeId, NodeSpec};
 use crate::wire::Frame;
 
 /// The node's [`Transport`]: its connections and its membership manager.
@@ -36,6 +36,10 @@ impl Transport for NodeTransport<'_> {
 
     fn rtt(&self) -> Rtt {
         self.connections.rtt.get()
+    }
+
+    fn round_trip(&self, node: NodeId) -> Option<Duration> {
+        self.connections.round_trip(node)
     }
 
     fn next_hop(&self, to: NodeId) -> Option<NodeId> {

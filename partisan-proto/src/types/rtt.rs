@@ -11,8 +11,9 @@ use super::Duration;
 /// Samples are clamped to this value, which puts a ceiling on every derived timeout.
 const MAX_RTT: Duration = Duration::from_millis(500);
 /// The longest round trip for which [`Rtt::scale`] leaves a timeout as it is.
-const BASE_RTT: Duration = Duration::from_millis(25);
-const MAX_SCALED: Duration = Duration::from_secs(12);
+pub(crate) const BASE_RTT: Duration = Duration::from_millis(25);
+/// The ceiling of [`Rtt::scale`].
+pub(crate) const MAX_SCALED: Duration = Duration::from_secs(12);
 
 /// A node's smoothed round-trip time, measured by its handshakes and pings. Clones share the value.
 ///

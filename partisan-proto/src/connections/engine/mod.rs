@@ -108,6 +108,9 @@ impl Engine {
     ) {
         if let Some(handshake) = self.table.handshake(id) {
             self.rtt.add_sample(handshake.round_trip());
+            if let Some(session) = self.peers.session_mut(slot.node) {
+                session.rtt_sample = handshake.round_trip();
+            }
         }
         let open = OpenConnection::new(cx, &self.peers, id, slot, incarnation);
         self.table.establish(cx, id, open);

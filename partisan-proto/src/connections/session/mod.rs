@@ -63,6 +63,8 @@ pub(crate) struct Session {
     opened_at: Option<Arc<[Address]>>,
     began: Instant,
     round_trip: Option<Duration>,
+    /// The last sample that the session has given to the node's estimate, from a handshake or from pings.
+    pub(crate) rtt_sample: Duration,
     channels: PeerChannels,
     /// `None` while nothing is known to be wrong with the lanes.
     faults: Option<Box<LaneFaults>>,
@@ -109,6 +111,7 @@ impl Session {
             opened_at,
             began: cx.now,
             round_trip: None,
+            rtt_sample: Duration::ZERO,
             channels,
             faults: None,
             goodbye: None,
@@ -185,7 +188,8 @@ impl Session {
         // Use the smaller of the last two samples, because a single slow pong indicates a pause of
         // either node rather than network latency.
         let previous = self.round_trip.replace(span);
-        span.min(previous.unwrap_or(span))
+        self.rtt_sample = span.min(previous.unwrap_or(span));
+        self.rtt_sample
     }
 
     pub(crate) const fn take_round_trip(&mut self) -> Option<Duration> {

@@ -63,6 +63,8 @@ pub(crate) struct Declaration {
     /// Whether the server calls nodes outside a partial view. If so, its node warns when sessions
     /// on demand are disabled.
     pub(crate) needs_sessions_on_demand: bool,
+    /// Whether the server is told the round trip of each distant peer that connects.
+    pub(crate) needs_round_trips: bool,
 }
 
 impl Declaration {
@@ -87,6 +89,7 @@ impl Declaration {
             keeps_roster: false,
             receives_votes: false,
             needs_sessions_on_demand: false,
+            needs_round_trips: false,
         }
     }
 

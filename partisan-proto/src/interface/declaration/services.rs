@@ -31,6 +31,7 @@ pub(crate) mod topics {
         is_own_publication: is_record,
         is_broadcast_answer: is_report,
         is_flood_answer: is_search_answer,
+        needs_round_trips: true,
         ..Declaration::new(ServerName::Exact(TOPIC_SERVER))
     };
 

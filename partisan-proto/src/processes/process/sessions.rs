@@ -9,6 +9,7 @@ use super::subscriptions::matches_node;
 use crate::config::{ManagerConfig, ProcessConfig};
 use crate::interface::{Action, Change, Context, NodeFilter, ReachNews, Signal, Transport};
 use crate::monitors::Input;
+use crate::types::rtt::BASE_RTT;
 use crate::types::{CloseReason, Duration, Instance, NodeId, NodeSpec, Serial};
 
 impl Processes {
@@ -23,7 +24,9 @@ impl Processes {
         }
 
         match change {
-            Change::PeerUp { instance, spec, .. } => self.on_node_up(cx, *instance, spec),
+            Change::PeerUp { instance, spec, .. } => {
+                self.on_node_up(cx, transport, *instance, spec)
+            }
             Change::PeerDown { instance, spec, reason, .. } => {
                 self.end_watches(cx, transport, instance.node, Some(*reason));
                 self.notify_node_down(cx, *instance, spec, *reason);
@@ -38,14 +41,36 @@ impl Processes {
         }
     }
 
-    fn on_node_up(&mut self, cx: &mut Context<'_>, instance: Instance, spec: &Arc<NodeSpec>) {
+    fn on_node_up(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &impl Transport,
+        instance: Instance,
+        spec: &Arc<NodeSpec>,
+    ) {
         if are_both_star_servers(cx, spec) {
             self.notify_services(cx, ReachNews::StarServer(instance.node));
         }
         for process in self.subscriptions.up(instance, spec) {
-            let signal = Signal::NodeUp { instance, spec: spec.clone() };
+            self.notify_node_up(cx, transport, process, instance, spec.clone());
+        }
+    }
+
+    fn notify_node_up(
+        &self,
+        cx: &mut Context<'_>,
+        transport: &impl Transport,
+        process: Serial,
+        instance: Instance,
+        spec: Arc<NodeSpec>,
+    ) {
+        if let Some(round_trip) = transport.round_trip(instance.node).filter(|it| *it > BASE_RTT)
+            && self.declarations(process).any(|service| service.needs_round_trips)
+        {
+            let signal = Signal::Reach(ReachNews::Distant(instance.node, round_trip));
             cx.act(Action::Signal { process, signal });
         }
+        cx.act(Action::Signal { process, signal: Signal::NodeUp { instance, spec } });
     }
 
     /// A session on demand has begun.
@@ -183,8 +208,7 @@ impl Processes {
             }
             let is_match = matches_node(filter.tag.as_ref(), &spec);
             if is_match && self.subscriptions.mark_known(serial, instance) && filter.present {
-                let signal = Signal::NodeUp { instance, spec };
-                cx.act(Action::Signal { process: serial, signal });
+                self.notify_node_up(cx, transport, serial, instance, spec);
             }
         }
     }

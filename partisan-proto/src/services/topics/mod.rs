@@ -135,6 +135,7 @@
 //! | Wait | At least | In round trips | At most |
 //! |---|---|---|---|
 //! | A subscription waits for a silent node. | 0.7 s | 28 | 12 s |
+//! | A first publication waits for a silent connected node. | As a subscription | At least 4 of that node's own | 12 s |
 //! | A new server searches for the others. | 0.2 s | 8 | 4 s |
 //! | A publisher waits for a dial or a relayed reply. | 0.3 s | 12 | 6 s |
 //! | A forwarder waits for an overtaken message. | 0.3 s | 12 | 6 s |
@@ -173,7 +174,10 @@
 //! traffic.
 //!
 //! A node has one estimate of the round-trip time for all its peers, so its timeouts can be too
-//! short for a single peer that is much farther away than the rest.
+//! short for a single peer that is much farther away than the rest. Only the first publication of a
+//! server also follows the round trip of each connected node. That node has four round trips to
+//! identify its server, and four for each batch of its subscriptions, but only during the first 12 s
+//! after the server has started or its node has found a peer. A node that is not connected has the usual timeouts.
 //!
 //! # More subscribers than sessions
 //!
@@ -219,6 +223,7 @@ mod audiences;
 mod buffers;
 mod dialing;
 mod discovery;
+mod distant;
 mod draft;
 mod forwarder;
 mod interests;

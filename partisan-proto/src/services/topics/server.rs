@@ -21,6 +21,7 @@ use super::audiences::Audiences;
 use super::buffers::RelayBuffers;
 use super::dialing::{Dial, Dialing};
 use super::discovery::Discovery;
+use super::distant::DistantNodes;
 use super::messages::{Epochs, Run, ServerMessage};
 use super::peer::Peer;
 use super::restarts::Restarts;
@@ -46,7 +47,7 @@ use crate::types::{
 };
 
 /// The longest that publications wait for the interests of other nodes, after the server has
-/// started or its node was isolated.
+/// started or its node was isolated. A first publication may wait longer for [`DistantNodes`].
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of the slow timer, which starts sweeps and cleans up. It is also how long the last
 /// publications of a departed server have to arrive.
@@ -64,6 +65,7 @@ pub struct TopicServer {
     audiences: Audiences,
     subscriptions: Subscriptions,
     discovery: Discovery,
+    distant: DistantNodes,
     peers: OrderedMap<ProcessId, Peer>,
     epochs: Epochs,
     rounds: Rounds,
@@ -283,6 +285,9 @@ impl TopicServer {
             Signal::Reach(ReachNews::MaxTopics(limit)) => {
                 self.subscriptions.max_in_cluster = Some(*limit)
             }
+            Signal::Reach(ReachNews::Distant(node, round_trip)) => {
+                self.distant.on_node_up(now, *node, *round_trip);
+            }
             Signal::Reach(ReachNews::NoMesh) => self.search = Search::Due,
             Signal::Reach(ReachNews::Lost(node)) => {
                 self.on_session_lost(now, *node);
@@ -398,7 +403,8 @@ impl TopicServer {
             self.subscriptions.on_confirmed(cx, confirmed.unwrap_or(u64::MAX));
         }
 
-        let is_ready = !is_catching_up || !(may_find_more || self.awaits_interests(cx.now()));
+        let is_waiting = is_catching_up && (may_find_more || self.awaits_interests(cx.now()));
+        let is_ready = !is_waiting && !self.awaits_distant(cx.now(), elapsed);
 
         let was_ready = core::mem::replace(&mut self.is_ready, is_ready);
         if is_ready && !was_ready {
@@ -429,6 +435,15 @@ impl TopicServer {
             let is_skipped = can_skip && peer.is_late(now, self.rtt);
             !peer.is_known && !is_skipped && (is_asked || self.discovery.is_connected(server.node))
         })
+    }
+
+    /// Whether the first publication waits for a distant node whose server or interests are unknown.
+    fn awaits_distant(&self, now: Instant, elapsed: Duration) -> bool {
+        let is_unknown = |node| {
+            self.discovery.opening_since(node).is_some()
+                || self.peers.range(links::processes_of(node)).any(|(_, peer)| !peer.is_known)
+        };
+        !self.audiences.has_published() && self.distant.in_time(now, elapsed).any(is_unknown)
     }
 
     /// Sets each timer only if something depends on it, so that an idle server never wakes.

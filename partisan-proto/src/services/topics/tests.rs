@@ -1,5 +1,6 @@
 //! Tests of the components, and of one server. The simulator tests many servers with faults.
 
+mod distant;
 mod encoding;
 
 use alloc::string::ToString;

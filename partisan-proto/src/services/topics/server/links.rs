@@ -340,6 +340,7 @@ impl TopicServer {
             && link.known == Some(version)
             && details.as_ref().is_some_and(|sent| sent.digest != self.audiences.digest(cx.me()));
         if let Some(batch) = outcome.batch {
+            self.distant.on_progress(cx.now(), server.node);
             self.buffers.on_batch(server, &batch);
             self.audiences.apply(server, batch, details.unwrap_or_default().policies);
         }
@@ -492,6 +493,7 @@ impl TopicServer {
                 // not genuine.
                 self.on_returned(cx, node, present);
             }
+            self.distant.on_progress(cx.now(), node);
             self.add_peer(cx, server);
             // Probe the server, to check that both sides still agree on the link.
             self.peers.entry(server).and_modify(|peer| peer.progress.probe(cx.now()));
@@ -569,6 +571,7 @@ impl TopicServer {
         }
 
         self.discovery.on_node_down(node);
+        self.distant.on_node_down(node);
         self.rounds.on_route_changed();
         // The search or its answers may have been lost with the session.
         if self.search.is_awaited(cx.now(), cx.rtt())
