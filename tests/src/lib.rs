@@ -503,6 +503,10 @@ pub struct Interfaces;
 pub struct Topics;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../docs/regions.md")]
+pub struct Regions;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../docs/replicated-store.md")]
 pub struct ReplicatedStore;
 

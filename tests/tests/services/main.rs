@@ -19,6 +19,7 @@ mod on_demand;
 mod overload;
 mod plans;
 mod processes;
+mod regions;
 mod restarts;
 mod servers;
 mod simulator;
