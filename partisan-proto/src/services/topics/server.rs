@@ -22,6 +22,7 @@ use super::audiences::Audiences;
 use super::buffers::RelayBuffers;
 use super::dialing::{Dial, Dialing};
 use super::discovery::Discovery;
+use super::distant::DistantNodes;
 use super::messages::{Epochs, Run, ServerMessage};
 use super::peer::Peer;
 use super::restarts::Restarts;
@@ -62,6 +63,7 @@ pub struct TopicServer {
     audiences: Audiences,
     subscriptions: Subscriptions,
     discovery: Discovery,
+    distant: DistantNodes,
     peers: OrderedMap<ProcessId, Peer>,
     epochs: Epochs,
     rounds: Rounds,
@@ -280,6 +282,9 @@ impl TopicServer {
             Signal::Reach(ReachNews::OnDemand) => self.dialing.is_enabled = true,
             Signal::Reach(ReachNews::MaxTopics(limit)) => {
                 self.subscriptions.max_in_cluster = Some(*limit)
+            }
+            Signal::Reach(ReachNews::Distant(node, round_trip)) => {
+                self.distant.on_node_up(now, *node, *round_trip);
             }
             Signal::Reach(ReachNews::NoMesh) => self.search = Search::Due,
             Signal::Reach(ReachNews::Lost(node)) => {

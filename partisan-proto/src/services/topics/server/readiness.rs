@@ -2,14 +2,15 @@
 
 use core::mem;
 
-use super::TopicServer;
+use super::{TopicServer, links};
 use crate::processes::ActorContext;
 use crate::services::topics::search::Search;
 use crate::services::topics::{NODE_PATIENCE, TopicReply};
 use crate::types::{Duration, Instant};
 
 /// The longest that publications wait for the interests of other nodes, after the server has
-/// started or its node was isolated.
+/// started or its node was isolated. A first publication may wait longer for a
+/// [distant node](crate::services::topics::distant).
 pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a server waits for. Subscriptions wait for all but the last.
@@ -37,7 +38,8 @@ impl TopicServer {
             self.confirm_subscriptions(cx);
         }
 
-        let is_ready = !is_catching_up || wait.is_none();
+        let is_waiting = is_catching_up && wait.is_some();
+        let is_ready = !is_waiting && !self.awaits_distant(cx.now(), elapsed);
         let was_ready = mem::replace(&mut self.is_ready, is_ready);
         if is_ready && !was_ready {
             // Send the receipt before the first publication. Otherwise its receivers would report a
@@ -104,5 +106,14 @@ impl TopicServer {
             let is_skipped = can_skip && peer.is_late(now, self.rtt);
             !peer.is_known && !is_skipped && (is_asked || self.discovery.is_connected(server.node))
         })
+    }
+
+    /// Whether the first publication waits for a distant node whose server or interests are unknown.
+    fn awaits_distant(&self, now: Instant, elapsed: Duration) -> bool {
+        let is_unknown = |node| {
+            self.discovery.opening_since(node).is_some()
+                || self.peers.range(links::processes_of(node)).any(|(_, peer)| !peer.is_known)
+        };
+        !self.audiences.has_published() && self.distant.in_time(now, elapsed).any(is_unknown)
     }
 }
