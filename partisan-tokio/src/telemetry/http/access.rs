@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request, StatusCode, Version};
 use partisan_proto::NodeSpec;
 use partisan_proto::types::Host;
 
@@ -14,6 +14,32 @@ pub(super) type Refused = (StatusCode, String);
 /// Checks the method, the host and the origin of a request. `hosts` are the allowed names, in lower
 /// case, besides `localhost`.
 pub(super) fn check<B>(
+    request: &Request<B>,
+    hosts: &[String],
+    on_unknown_host: impl FnOnce(&str),
+) -> Result<(), Refused> {
+    if !is_probe_without_host(request) {
+        check_host(request, hosts, on_unknown_host)?;
+    }
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        let text = "Nothing can be changed here: use GET or HEAD.";
+        return Err((StatusCode::METHOD_NOT_ALLOWED, text.into()));
+    }
+    Ok(())
+}
+
+/// Whether this is a health check as HAProxy sends it by default. HTTP/1.0 needs no `Host` header.
+/// Browsers always send one, so no web page can make such a request.
+fn is_probe_without_host<B>(request: &Request<B>) -> bool {
+    let headers = request.headers();
+    request.version() == Version::HTTP_10
+        && matches!(request.uri().path(), "/health" | "/ready" | "/live")
+        && request.uri().authority().is_none()
+        && !headers.contains_key(HOST)
+        && !headers.contains_key(ORIGIN)
+}
+
+fn check_host<B>(
     request: &Request<B>,
     hosts: &[String],
     on_unknown_host: impl FnOnce(&str),
@@ -32,10 +58,6 @@ pub(super) fn check<B>(
     {
         let text = "Pages of other sites may not read the state of this node.";
         return Err((StatusCode::FORBIDDEN, text.into()));
-    }
-    if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let text = "Nothing can be changed here: use GET or HEAD.";
-        return Err((StatusCode::METHOD_NOT_ALLOWED, text.into()));
     }
     Ok(())
 }

@@ -182,7 +182,8 @@ impl Node {
     /// **The `Host` header must be** an IP address, `localhost`, a name in the `http_hosts`
     /// setting, or the host in `http`, in an advertised address or in the node's name. A node name
     /// without `@` counts as a host. Other names get 403, which prevents DNS rebinding attacks, and
-    /// the node logs the first refusal.
+    /// the node logs the first refusal. A request without the header gets 400, unless it is an
+    /// HTTP/1.0 request for `/health`, `/ready` or `/live`, such as HAProxy's health check.
     ///
     /// Behind a load balancer, the counters of different nodes alternate. The live page notices
     /// that, and says so.

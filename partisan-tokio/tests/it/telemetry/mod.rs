@@ -281,6 +281,36 @@ async fn foreign_hosts_and_other_methods_are_refused() {
 }
 
 #[tokio::test]
+async fn only_probes_over_http_1_0_need_no_host() {
+    let node = start("a@h").await;
+    let (_server, at) = serve(&node).await;
+    let status_of = async |head: &str| status(&ask(at, &format!("{head}\r\n\r\n")).await.0);
+
+    for path in ["/health", "/ready", "/live", "/ready?from=proxy"] {
+        for (head, expected) in [
+            (format!("GET {path} HTTP/1.0"), 200),
+            (format!("HEAD {path} HTTP/1.0"), 200),
+            (format!("POST {path} HTTP/1.0"), 405),
+            (format!("GET {path} HTTP/1.1"), 400),
+            (format!("GET http://other.example{path} HTTP/1.0"), 400),
+            (format!("GET {path} HTTP/1.0\r\nOrigin: http://other.example"), 400),
+            (format!("GET {path} HTTP/1.0\r\nHost: other.example"), 403),
+            (format!("GET {path} HTTP/1.0\r\nHost: localhost\r\nHost: localhost"), 400),
+        ] {
+            assert_eq!(status_of(&head).await, expected, "{head}");
+        }
+    }
+    for path in ["/", "/metrics", "/state.json", "/overlay.json", "/shards.json", "/ready/"] {
+        assert_eq!(status_of(&format!("GET {path} HTTP/1.0")).await, 400, "{path}");
+    }
+
+    let starting = node.delay_ready();
+    assert_eq!(status_of("GET /ready HTTP/1.0").await, 503);
+    drop(starting);
+    node.shutdown().await;
+}
+
+#[tokio::test]
 async fn silent_clients_are_disconnected_and_others_are_served() {
     let node = start("a@h").await;
     let (_server, at) = serve(&node).await;
