@@ -110,14 +110,11 @@ pub(crate) struct DriverCounters {
     pub(crate) failed_casts: Mutex<LogLimit>,
     pub(crate) servers_killed: AtomicU64,
     pub(crate) runtime_lags: AtomicU64,
-    /// The counts of each histogram that have already been reported to the application's recorder.
+    /// What the application's recorder has been given: the value of each counter, and the bucket
+    /// counts of each histogram.
     #[cfg(feature = "metrics")]
-    pub(crate) recorded: Mutex<partisan_proto::types::ordered::OrderedMap<Series, Vec<u64>>>,
+    pub(crate) recorded: Mutex<partisan_proto::types::ordered::OrderedMap<metrics::Key, Vec<u64>>>,
 }
-
-/// The name of a metric, and its labels.
-#[cfg(feature = "metrics")]
-type Series = (&'static str, Vec<(&'static str, std::borrow::Cow<'static, str>)>);
 
 /// The state that the event loop, the tasks of connections and all handles of a node share.
 ///

@@ -1,12 +1,24 @@
 //! Exports metrics to the recorder that the application has installed for the `metrics` crate.
+//!
+//! A recorder outlives the nodes of its program, so a restarted node finds the series of its
+//! predecessor there.
 
 use metrics::{
-    Label, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
+    Key, Label, Level, Metadata, describe_counter, describe_gauge, describe_histogram,
+    with_recorder,
 };
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use tokio::time::Instant;
 
 use super::metrics::{Histogram, Kind, Labels, Metric, histograms, metrics as metrics_of};
 use super::sample::Sample;
 use crate::api::Node;
+use crate::types::sync::Mutex;
+
+const METADATA: Metadata<'_> = Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
+
+/// The gauges that were last set under each node name, because a recorder cannot be asked for them.
+static GAUGES: Mutex<OrderedMap<String, Gauges>> = Mutex::new(OrderedMap::new());
 
 /// # Metrics in a recorder
 impl Node {
@@ -16,6 +28,12 @@ impl Node {
     /// The metrics are those of [`Node::metrics_text`], but with fewer labels, because a recorder
     /// never drops a series: all peers share one series, and no mailbox, group or topic is named.
     /// Histogram samples are rounded up to their bucket's bound, and capped at the highest bound.
+    ///
+    /// The label `node` separates the nodes of one program. If a node restarts under the same name,
+    /// its counters and histograms continue, because each call adds the increase since the previous
+    /// one. So install the recorder before the first call. A gauge that the node no longer has, such
+    /// as that of its peers once it is alone, becomes 0. A stopped node does not overwrite the gauges
+    /// of its successor.
     ///
     /// ```
     /// # async fn doc(node: partisan_tokio::Node) {
@@ -30,42 +48,90 @@ impl Node {
         let sample = Sample::take(self).await;
         let overview = self.overview().await;
         let node = sample.view.spec.name().to_string();
-        let with_node = |labels: Labels| -> Vec<Label> {
+        let key = |name: &str, labels: Labels| {
             let labels = labels.into_iter().map(|(key, value)| Label::new(key, value));
-            [Label::new("node", node.clone())].into_iter().chain(labels).collect()
+            let labels = [Label::new("node", node.clone())].into_iter().chain(labels);
+            Key::from_parts(name.to_owned(), Vec::from_iter(labels))
         };
 
         let named_peers = 0;
+        let mut gauges = OrderedMap::new();
         for Metric { name, help, kind, values } in metrics_of(&sample, &overview, named_peers) {
             match kind {
                 Kind::Counter => describe_counter!(name.clone(), help),
                 Kind::Gauge => describe_gauge!(name.clone(), help),
             }
             for (labels, value) in values {
-                let labels = with_node(labels);
                 match kind {
-                    Kind::Counter => counter!(name.clone(), labels).absolute(value as u64),
-                    Kind::Gauge => gauge!(name.clone(), labels).set(value),
+                    Kind::Counter => self.record_counter(key(&name, labels), value as u64),
+                    Kind::Gauge => _ = gauges.insert(key(&name, labels), value),
                 }
             }
         }
+        self.record_gauges(&sample, gauges);
 
-        // A recorder accepts only samples, so record each bucket's increase since the last call.
-        let mut recorded = self.driver.counters.recorded.lock();
         for Histogram { name, help, bounds, values } in histograms(&sample) {
             describe_histogram!(name, help);
             for (labels, counts, _) in values {
-                let histogram = histogram!(name, with_node(labels.clone()));
-                let recorded_counts =
-                    recorded.entry((name, labels)).or_insert_with(|| vec![0; counts.len()]);
+                let key = key(name, labels);
+                let histogram = with_recorder(|it| it.register_histogram(&key, &METADATA));
                 // The last bucket is unbounded, so it reuses the highest bound.
                 let bounds = bounds.iter().chain(bounds.last());
-                for ((bound, count), recorded_count) in bounds.zip(counts).zip(recorded_counts) {
-                    let new_samples = count.saturating_sub(*recorded_count);
-                    *recorded_count += new_samples;
-                    histogram.record_many(bound.as_secs_f64(), new_samples as usize);
+                for (bound, samples) in bounds.zip(self.take_increases(key, &counts)) {
+                    histogram.record_many(bound.as_secs_f64(), samples as usize);
                 }
             }
         }
     }
+
+    /// Adds the increase, because a recorder ignores an absolute value below the predecessor's.
+    fn record_counter(&self, key: Key, count: u64) {
+        let counter = with_recorder(|it| it.register_counter(&key, &METADATA));
+        counter.increment(self.take_increases(key, &[count])[0]);
+    }
+
+    /// How much each count of a series has grown since it was last recorded.
+    fn take_increases(&self, key: Key, counts: &[u64]) -> Vec<u64> {
+        let mut all = self.driver.counters.recorded.lock();
+        let recorded = all.entry(key).or_insert_with(|| vec![0; counts.len()]);
+        let take = |(count, recorded): (&u64, &mut u64)| {
+            // A concurrent call may have recorded a later sample.
+            let increase = count.saturating_sub(*recorded);
+            *recorded += increase;
+            increase
+        };
+        counts.iter().zip(recorded).map(take).collect()
+    }
+
+    fn record_gauges(&self, sample: &Sample, values: OrderedMap<Key, f64>) {
+        let started_at = self.driver.steady.origin();
+        let mut all = GAUGES.lock();
+        let gauges = all
+            .entry(sample.view.spec.name().to_string())
+            .or_insert_with(|| Gauges { started_at, keys: OrderedSet::new() });
+        if sample.stopped && gauges.started_at > started_at {
+            return;
+        }
+        gauges.started_at = started_at;
+
+        let set = |key: &Key, value: f64| {
+            with_recorder(|it| it.register_gauge(key, &METADATA)).set(value);
+        };
+        // A sample is incomplete if the event loop has not responded.
+        if sample.status.is_some() {
+            let missing = std::mem::take(&mut gauges.keys).into_iter();
+            missing.filter(|key| !values.contains_key(key)).for_each(|key| set(&key, 0.0));
+        }
+        for (key, value) in values {
+            set(&key, value);
+            gauges.keys.insert(key);
+        }
+    }
+}
+
+/// The gauges of one node name.
+struct Gauges {
+    /// The start of the node that set them last.
+    started_at: Instant,
+    keys: OrderedSet<Key>,
 }
