@@ -41,6 +41,14 @@ const TTL_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// still silent 100 ms after another one's denial. Another server's failure, such as SERVFAIL, does
 /// not have that effect. An answer for a later domain waits only 1 s for the earlier domains, so it
 /// can win over a slow answer for an earlier one.
+///
+/// These queries follow the `resolv.conf` options `ndots`, `timeout`, `attempts`, `edns0` and
+/// `use-vc`. Unlike the C library, they have two limits:
+///
+/// - They ignore the zone of a name server's address, such as `%eth0`, so they may not reach a
+///   link-local server. Give [`Dns::resolvers`] another address of that server.
+/// - They ignore the environment variables `LOCALDOMAIN` and `RES_OPTIONS`. Write the SRV name in
+///   full, and put options into `resolv.conf`.
 #[derive(Clone, Debug)]
 pub struct Dns {
     records: Records,
@@ -170,10 +178,10 @@ async fn services(servers: &NameServers, name: &str) -> Result<Answer, NetError>
         found.answers().iter().filter_map(target).take(MAX_FOUND).collect();
 
     // Most servers include the targets' addresses in the additional section.
-    let mut glue: OrderedMap<&Name, Vec<IpAddr>> = OrderedMap::new();
+    let mut glue: OrderedMap<&Name, Vec<(IpAddr, u32)>> = OrderedMap::new();
     for record in found.additionals() {
         if let Some(ip) = record.data.ip_addr() {
-            glue.entry(&record.name).or_default().push(ip);
+            glue.entry(&record.name).or_default().push((ip, record.ttl));
         }
     }
 
@@ -187,8 +195,11 @@ async fn services(servers: &NameServers, name: &str) -> Result<Answer, NetError>
         while lookups.len() < MAX_LOOKUPS
             && let Some((target, port)) = targets.next()
         {
-            if let Some(ips) = glue.get(&target) {
-                addresses.extend(ips.iter().map(|ip| SocketAddr::new(*ip, port)));
+            if let Some(records) = glue.get(&target) {
+                for &(ip, seconds) in records {
+                    addresses.insert(SocketAddr::new(ip, port));
+                    ttl = ttl.min(Duration::from_secs(seconds.into()));
+                }
                 continue;
             }
             let servers = servers.clone();

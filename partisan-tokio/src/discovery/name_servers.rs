@@ -30,6 +30,8 @@ use super::hosts_file;
 
 /// The longest wait for the other servers after a denial. A whole lookup may take 30 s.
 const MAX_DENIAL_DELAY: Duration = Duration::from_secs(10);
+/// The shortest timeout of a query. The C library also waits this long with `options timeout:0`.
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a server may lag behind another's denial, where that denial is probably right.
 const GRACE: Duration = Duration::from_millis(100);
 /// How long an answer usually waits for the open queries of a better [`Rank`].
@@ -71,6 +73,7 @@ impl NameServers {
             search.extend(config.domain.take());
         }
         options.use_hosts_file = ResolveHosts::Never;
+        options.timeout = options.timeout.max(MIN_TIMEOUT);
         let hosts = hosts_file::read().await?;
 
         let resolvers = std::mem::take(&mut config.name_servers).into_iter().map(|server| {
@@ -268,11 +271,18 @@ fn read_system_config() -> Result<(ResolverConfig, ResolverOpts, bool), NetError
         read => read?,
     };
     // Hickory rejects a file without a server. Any other error occurs again.
-    if let Ok((config, options)) = parse_resolv_conf(&text) {
-        return Ok((config, options, false));
+    let parsed = parse_resolv_conf(&text);
+    let is_fallback = parsed.is_err();
+    let (mut config, options) =
+        parsed.or_else(|_| parse_resolv_conf([&text[..], b"\nnameserver 127.0.0.1\n"].concat()))?;
+
+    // Hickory ignores this option, which asks for TCP alone.
+    if resolv_conf::Config::parse_with_errors(&text).0.use_vc {
+        for server in &mut config.name_servers {
+            server.connections = vec![ConnectionConfig::tcp()];
+        }
     }
-    let (config, options) = parse_resolv_conf([&text[..], b"\nnameserver 127.0.0.1\n"].concat())?;
-    Ok((config, options, true))
+    Ok((config, options, is_fallback))
 }
 
 #[cfg(not(all(unix, not(any(target_os = "android", target_vendor = "apple")))))]

@@ -20,9 +20,9 @@ async fn internal_server() -> DnsServer {
 }
 
 /// Looks up the service by a name that needs the second domain of the search list.
-async fn finds_the_node(servers: &[u8]) {
+async fn finds_the_node(servers: &[u8], options: &str) {
     let servers = String::from_iter(servers.iter().map(|it| format!("nameserver 127.0.0.{it}\n")));
-    fs::write("/etc/resolv.conf", servers + "search other example\n").unwrap();
+    fs::write("/etc/resolv.conf", format!("{servers}search other example\n{options}\n")).unwrap();
 
     let found = soon(Dns::service("_partisan._tcp.store").unwrap().discover()).await.unwrap();
     assert_eq!(found.contacts, [Contact::at(address("127.0.0.7:9000"))]);
@@ -40,7 +40,7 @@ async fn srv_discovery_works_beside_servers_that_deny_the_name_or_are_silent() {
         empty.service("_partisan._tcp.store.example.", &[]);
 
         for servers in [[1, 2, 3], [2, 3, 1], [3, 1, 2], [4, 2, 1], [4, 3, 1]] {
-            finds_the_node(&servers).await;
+            finds_the_node(&servers, "").await;
         }
     })
     .await;
@@ -50,7 +50,31 @@ async fn srv_discovery_works_beside_servers_that_deny_the_name_or_are_silent() {
 async fn srv_discovery_asks_localhost_if_no_server_is_listed() {
     in_own_network(async || {
         let _internal = internal_server().await;
-        finds_the_node(&[]).await;
+        finds_the_node(&[], "").await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn srv_discovery_uses_only_tcp_with_the_option_use_vc() {
+    in_own_network(async || {
+        let internal = internal_server().await;
+        finds_the_node(&[1], "# options use-vc").await;
+
+        internal.listen_on_tcp("127.0.0.2:53").await;
+        let silent = UdpSocket::bind("127.0.0.2:53").unwrap();
+        silent.set_nonblocking(true).unwrap();
+        finds_the_node(&[2], "options edns0 use-vc").await;
+        assert!(silent.recv(&mut [0; 512]).is_err());
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn srv_discovery_works_with_a_timeout_of_zero() {
+    in_own_network(async || {
+        let _internal = internal_server().await;
+        finds_the_node(&[1], "options timeout:0").await;
     })
     .await;
 }

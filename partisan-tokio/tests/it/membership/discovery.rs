@@ -209,6 +209,22 @@ async fn srv_records_provide_hosts_and_ports() {
 }
 
 #[tokio::test]
+async fn an_srv_lookup_expires_with_the_glue_that_it_used() {
+    let server = DnsServer::start().await;
+    server.service("_partisan._tcp.example.", &[("one.example.", 9000)]);
+    let mut dns = Dns::service("_partisan._tcp.example.").unwrap().resolvers([server.address]);
+
+    // The SRV record lasts for a second.
+    for (host, last, ttl, contacts, seconds) in
+        [("one.example.", 1, 60, 1, 1), ("ns.example.", 2, 0, 1, 1), ("one.example.", 3, 0, 2, 0)]
+    {
+        server.glue(host, ip(last), ttl);
+        let found = soon(dns.discover()).await.unwrap();
+        assert_eq!((found.contacts.len(), found.again.as_secs()), (contacts, seconds), "{last}");
+    }
+}
+
+#[tokio::test]
 async fn a_contact_file_is_reloaded_when_it_changes_and_its_errors_are_reported() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("nodes");

@@ -7,13 +7,19 @@ use std::sync::{Arc, Mutex};
 use hickory_resolver::proto::op::{Message, OpCode, ResponseCode};
 use hickory_resolver::proto::rr::rdata::SRV;
 use hickory_resolver::proto::rr::{RData, Record};
-use tokio::net::UdpSocket;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
-/// The lifetime of every record, in seconds.
+/// The lifetime of every record except glue, in seconds.
 const LIFETIME: u32 = 1;
 
-/// The records of each name. Names end with a dot.
-type Zone = BTreeMap<String, Vec<RData>>;
+#[derive(Default)]
+struct Zone {
+    /// The records of each name. Names end with a dot.
+    records: BTreeMap<String, Vec<RData>>,
+    /// The additional section of every answer.
+    glue: Vec<Record>,
+}
 
 pub struct DnsServer {
     pub address: SocketAddr,
@@ -33,6 +39,24 @@ impl DnsServer {
         Self { address, zone }
     }
 
+    /// Also answers over TCP, at this address.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "its test needs namespaces"))]
+    pub async fn listen_on_tcp(&self, address: &str) {
+        let listener = TcpListener::bind(address).await.unwrap();
+        let zone = Arc::clone(&self.zone);
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(serve_stream(stream, Arc::clone(&zone)));
+            }
+        });
+    }
+
+    /// Adds an address to the additional section of every answer.
+    pub fn glue(&self, name: &str, address: IpAddr, ttl: u32) {
+        let record = Record::from_rdata(name.parse().unwrap(), ttl, address.into());
+        self.zone.lock().unwrap().glue.push(record);
+    }
+
     /// Sets the addresses of a host.
     pub fn host(&self, name: &str, addresses: impl IntoIterator<Item = IpAddr>) {
         self.set(name, addresses.into_iter().map(RData::from).collect());
@@ -46,7 +70,7 @@ impl DnsServer {
     }
 
     fn set(&self, name: &str, records: Vec<RData>) {
-        self.zone.lock().unwrap().insert(name.into(), records);
+        self.zone.lock().unwrap().records.insert(name.into(), records);
     }
 }
 
@@ -59,18 +83,30 @@ async fn serve(socket: UdpSocket, zone: Arc<Mutex<Zone>>) {
     }
 }
 
+async fn serve_stream(mut stream: TcpStream, zone: Arc<Mutex<Zone>>) -> std::io::Result<()> {
+    loop {
+        let mut buffer = vec![0; stream.read_u16().await?.into()];
+        stream.read_exact(&mut buffer).await?;
+        let question = Message::from_vec(&buffer).unwrap();
+        let answer = answer(&question, &zone.lock().unwrap()).to_vec().unwrap();
+        let length = u16::try_from(answer.len()).unwrap().to_be_bytes();
+        stream.write_all(&[&length[..], &answer].concat()).await?;
+    }
+}
+
 /// Answers the first query from `zone`, with `NXDomain` if the name is unknown.
 fn answer(question: &Message, zone: &Zone) -> Message {
     let mut answer = Message::response(question.metadata.id, OpCode::Query);
     let Some(query) = question.queries.first() else { return answer };
     answer.add_query(query.clone());
 
-    match zone.get(&query.name().to_ascii()) {
+    match zone.records.get(&query.name().to_ascii()) {
         Some(records) => {
             let wanted = records.iter().filter(|data| data.record_type() == query.query_type());
             let record =
                 |data: &RData| Record::from_rdata(query.name().clone(), LIFETIME, data.clone());
             answer.add_answers(wanted.map(record));
+            answer.add_additionals(zone.glue.clone());
         }
         None => answer.metadata.response_code = ResponseCode::NXDomain,
     }
