@@ -16,6 +16,9 @@ x-node: &node
     default:
       aliases: [store]
   stop_grace_period: 30s
+  # After a reboot of the machine, the nodes stay down. `unless-stopped` starts them again, but it also
+  # restarts a node after `partisan ctl retire`, which then rejoins. With that policy, take a node out
+  # with `docker compose stop`, and then run `partisan ctl remove` on another node.
   restart: on-failure
 
 # The ports are those of the live pages, on this machine only.

@@ -12,6 +12,9 @@ x-node: &node
     OTEL_EXPORTER_OTLP_ENDPOINT:  # passed on if it is set
   volumes: ["data:/var/lib/auction"]
   stop_grace_period: 30s
+  # After a reboot of the machine, the nodes stay down. `unless-stopped` starts them again, but it also
+  # restarts a node after `partisan ctl retire`, which then rejoins. With that policy, take a node out
+  # with `docker compose stop`, and then run `partisan ctl remove` on another node.
   restart: on-failure
 
 services:
