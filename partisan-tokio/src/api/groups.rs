@@ -413,7 +413,8 @@ impl Group {
 }
 
 impl MemberChanges {
-    /// Receives the next change, or `None` once the node has stopped.
+    /// Receives the next change. Returns `None` once the node has stopped, or its shutdown
+    /// [has begun to stop processes](crate::manual::shutdown#supervised-children-at-a-shutdown).
     ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no change is lost.

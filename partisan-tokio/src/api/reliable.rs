@@ -36,7 +36,9 @@ impl Node {
     /// ```
     ///
     /// # Cancel safety
-    /// Dropping the future does not cancel the message.
+    /// If the future is dropped, the message may or may not be sent, because the future first waits
+    /// for capacity in a queue of 256 messages. To send a message without waiting for its outcome,
+    /// await [`Node::begin_reliable`], and drop the handle that it returns.
     ///
     /// # Errors
     /// [`SendError::Command`], with the reason why the message is not known to have arrived.

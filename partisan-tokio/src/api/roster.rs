@@ -93,7 +93,8 @@ impl Node {
 }
 
 impl RosterEvents {
-    /// The next event, or `None` once the node has stopped.
+    /// The next event. Returns `None` once the node has stopped, or its shutdown
+    /// [has begun to stop processes](crate::manual::shutdown#supervised-children-at-a-shutdown).
     ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no event is lost.

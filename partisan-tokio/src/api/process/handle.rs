@@ -105,8 +105,8 @@ impl Process {
         &self.node
     }
 
-    /// Receives the next input. Returns `None` once another process has terminated this one, or the
-    /// node has stopped.
+    /// Receives the next input. Returns `None` once another process or the node's shutdown has
+    /// terminated this one, or the node has stopped.
     ///
     /// Requests whose caller has timed out or canceled are skipped: see
     /// [`Process::carry_out_late_requests`].

@@ -89,7 +89,8 @@ pub enum NodeChange {
 pub struct NodeMonitor(Process);
 
 impl NodeMonitor {
-    /// The next change; `None` once the node has stopped.
+    /// The next change. Returns `None` once the node has stopped, or its shutdown
+    /// [has begun to stop processes](crate::manual::shutdown#supervised-children-at-a-shutdown).
     ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no change is lost.

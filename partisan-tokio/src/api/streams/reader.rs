@@ -85,7 +85,8 @@ impl StreamListener {
         self.window = window;
     }
 
-    /// The next stream. `None` once the node has stopped.
+    /// The next stream. Returns `None` once the node has stopped, or its shutdown
+    /// [has begun to stop processes](crate::manual::shutdown#supervised-children-at-a-shutdown).
     ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no stream is lost.
