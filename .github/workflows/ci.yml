@@ -6,7 +6,8 @@ on:
     branches: [main]
   pull_request:
   workflow_dispatch:
-  # For the job `nightly`, and because advisories appear without a commit.
+  # For the job `nightly`, and because advisories appear without a commit. GitHub disables this schedule
+  # after 60 days without activity in a public repository. Enable the workflow again in the Actions tab.
   schedule:
     - cron: "17 5 * * 1"
 

@@ -83,11 +83,8 @@
 //! task, the event loop, owns the [`partisan_proto::Node`]. It never waits for a peer. Membership,
 //! broadcasts, acknowledged messages, monitors, links and exit signals pass through it.
 //!
-//! The loop has about 1,000 lines, in three files of `src/driver`:
-//!
-//! - `event_loop.rs` sleeps until there is work, or until the core's next deadline.
-//! - `loop_events.rs` passes the events of connections and other tasks to the core.
-//! - `perform.rs` performs the core's actions.
+//! To read the loop, start at `src/driver/event_loop.rs`. The repository's `ARCHITECTURE.md` lists
+//! its other files.
 //!
 //! The rest of the crate is the async API, the I/O on sockets and files, the locks and wakers that
 //! let many threads use the core's structs, and tools such as settings files and metrics.

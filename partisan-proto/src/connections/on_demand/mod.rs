@@ -23,12 +23,12 @@
 //!
 //! # Latency
 //!
-//! A keyed call that must open a session takes 8 to 12 round trips. It takes two to four more if
-//! the caller must look up the host's address, and two more with TLS. If the shard moves meanwhile,
-//! the call can take twice as long. From a round trip of about 100 ms, a caller looks up the shard
-//! through the overlay while it dials, which gives the lower figure. Even so, a few such calls
-//! exceed the default timeout of 5 s at 150 ms one way, and one that waits for a quorum may fail
-//! with `NotRunning` instead of `NoMajority`.
+//! `services/keyed/requests/hedge.rs` counts the round trips of a keyed call that must open a
+//! session. The call takes two to four more if the caller must look up the host's address, and two
+//! more with TLS. If the shard moves meanwhile, the call can take twice as long. From a round trip
+//! of about 100 ms, a caller saves time by looking up the shard through the overlay while it dials.
+//! Even so, a few such calls exceed the default timeout of 5 s at 150 ms one way, and one that
+//! waits for a quorum may fail with `NotRunning` instead of `NoMajority`.
 //!
 //! At `max_sessions`, replacing an idle session takes a round trip at each full node. Calls wait
 //! while all sessions are in use, or all but one are being dialed.
