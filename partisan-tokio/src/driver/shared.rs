@@ -115,6 +115,9 @@ pub(crate) struct DriverCounters {
     /// counts of each histogram.
     #[cfg(feature = "metrics")]
     pub(crate) recorded: Mutex<partisan_proto::types::ordered::OrderedMap<metrics::Key, Vec<u64>>>,
+    /// Whether another node of this name had recorded metrics when this one first did.
+    #[cfg(feature = "metrics")]
+    pub(crate) has_recorded_predecessor: std::sync::OnceLock<bool>,
 }
 
 /// The state that the event loop, the tasks of connections and all handles of a node share.

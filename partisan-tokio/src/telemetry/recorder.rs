@@ -30,10 +30,9 @@ impl Node {
     /// Histogram samples are rounded up to their bucket's bound, and capped at the highest bound.
     ///
     /// The label `node` separates the nodes of one program. If a node restarts under the same name,
-    /// its counters and histograms continue, because each call adds the increase since the previous
-    /// one. So install the recorder before the first call. A gauge that the node no longer has, such
-    /// as that of its peers once it is alone, becomes 0. A stopped node does not overwrite the gauges
-    /// of its successor.
+    /// its counters and histograms continue, because its calls add the increase since the previous
+    /// one. A gauge that the node no longer has, such as that of its peers once it is alone, becomes 0.
+    /// A stopped node does not overwrite the gauges of its successor.
     ///
     /// ```
     /// # async fn doc(node: partisan_tokio::Node) {
@@ -54,6 +53,9 @@ impl Node {
             Key::from_parts(name.to_owned(), Vec::from_iter(labels))
         };
 
+        let has_predecessor = &self.driver.counters.has_recorded_predecessor;
+        let has_predecessor = *has_predecessor.get_or_init(|| GAUGES.lock().contains_key(&node));
+
         let named_peers = 0;
         let mut gauges = OrderedMap::new();
         for Metric { name, help, kind, values } in metrics_of(&sample, &overview, named_peers) {
@@ -63,7 +65,9 @@ impl Node {
             }
             for (labels, value) in values {
                 match kind {
-                    Kind::Counter => self.record_counter(key(&name, labels), value as u64),
+                    Kind::Counter => {
+                        self.record_counter(key(&name, labels), value as u64, has_predecessor)
+                    }
                     Kind::Gauge => _ = gauges.insert(key(&name, labels), value),
                 }
             }
@@ -84,10 +88,15 @@ impl Node {
         }
     }
 
-    /// Adds the increase, because a recorder ignores an absolute value below the predecessor's.
-    fn record_counter(&self, key: Key, count: u64) {
+    /// An absolute value is also right for a recorder that has missed earlier calls. But a recorder
+    /// ignores one that is below the predecessor's.
+    fn record_counter(&self, key: Key, count: u64, has_predecessor: bool) {
         let counter = with_recorder(|it| it.register_counter(&key, &METADATA));
-        counter.increment(self.take_increases(key, &[count])[0]);
+        if has_predecessor {
+            counter.increment(self.take_increases(key, &[count])[0]);
+        } else {
+            counter.absolute(count);
+        }
     }
 
     /// How much each count of a series has grown since it was last recorded.

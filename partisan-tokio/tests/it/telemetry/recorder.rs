@@ -137,3 +137,15 @@ async fn gauges_show_the_node_that_runs_after_a_restart() {
     assert_eq!(kept.gauge("partisan_healthy gauged@h"), 0.0);
     peer.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_recorder_that_is_installed_late_gets_the_earlier_counts() {
+    let node = after_calls("late@h", 5).await;
+    node.record_metrics().await;
+
+    let kept = Kept::default();
+    let _installed = set_default_local_recorder(&kept);
+    node.record_metrics().await;
+    assert_eq!(kept.bits("partisan_handler_calls_total late@h function echo"), 5);
+    node.shutdown().await;
+}
