@@ -1,5 +1,6 @@
 //! Broadcasts to all nodes of a cluster.
 
+mod backlogs;
 mod batching;
 mod history;
 mod large_payloads;

@@ -167,7 +167,13 @@ impl Engine {
         let id = run[0].id;
         check_repeated(cx, &self.log, from, run);
         cx.counters.duplicates += message_count(run) as u64;
-        self.repair.on_duplicate(cx, from, id, self.trees.has_own(id.origin));
+        self.repair.on_duplicate(
+            cx,
+            from,
+            id,
+            message_count(run) as u64,
+            self.trees.has_own(id.origin),
+        );
 
         // With a supplier, these were in flight when it took over. Only a PRUNE stops an older node.
         let has_supplier = self.flow.windows().supplier(id.origin).is_some();

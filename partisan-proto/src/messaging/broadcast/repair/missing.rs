@@ -8,6 +8,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
+use super::probes::Probe;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::ranges::Ranges;
 use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
@@ -69,6 +70,9 @@ pub(super) struct Offer {
     /// How many requests in a row it has not answered.
     pub(super) attempts: u8,
     pub(super) asked_at: Option<Instant>,
+    /// The last message of the backlog that it was asked for in full, or 0.
+    pub(super) requested: u64,
+    pub(super) probe: Probe,
 }
 
 /// The time that offered messages get to arrive, by eager push or after a request.
@@ -90,7 +94,7 @@ pub(super) struct Wait {
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) node: NodeId,
-    /// The requested messages that have not arrived.
+    /// The requested messages that have not arrived. A probe stands for its whole backlog.
     pub(super) numbers: Ranges,
     /// Until when the neighbor's word holds that they are in transit. Without its word, the time of the
     /// request or of its last reply.
@@ -165,6 +169,8 @@ impl Offer {
             received: 0,
             attempts: 0,
             asked_at: None,
+            requested: 0,
+            probe: Probe::Untried,
         }
     }
 }
@@ -208,6 +214,10 @@ impl Missing {
 
     pub(super) fn origins(&self) -> Vec<Instance> {
         self.gaps.keys().copied().collect()
+    }
+
+    pub(super) fn get(&self, origin: Instance) -> Option<&Gap> {
+        self.gaps.get(&origin)
     }
 
     pub(super) fn get_mut(&mut self, origin: Instance) -> Option<&mut Gap> {

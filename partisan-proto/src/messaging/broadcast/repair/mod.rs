@@ -3,8 +3,8 @@
 //!
 //! - **State:** for each origin with a gap, the neighbors' offers, one wait and one request (`missing.rs`).
 //! - **Inputs:** offers (`offers.rs`), arrivals, denials, and the timer of each gap.
-//! - **Outputs:** a [`Decision`] to request messages (`requests.rs`), to poll for them, or to report them as
-//!   lost (`losses.rs`).
+//! - **Outputs:** a [`Decision`] to request messages (`requests.rs`, `probes.rs`), to poll for them, or to
+//!   report them as lost (`losses.rs`).
 //! - **Invariant:** each message that is known to exist arrives, is reported as lost, or is history: it
 //!   precedes this node's join.
 //!
@@ -15,6 +15,7 @@ mod exchange;
 mod losses;
 mod missing;
 mod offers;
+mod probes;
 mod requests;
 #[cfg(test)]
 mod tests;
@@ -59,6 +60,11 @@ struct Source {
     offers: usize,
     /// The bytes of application broadcasts that have arrived from it.
     arrived: u64,
+    /// How many messages it has sent on request or as duplicates, and when it last did.
+    replies: u64,
+    replied_at: Option<Instant>,
+    /// The longest recent pause between two of them. On a crowded link that is many round trips.
+    reply_pause: Duration,
 }
 
 /// How an origin's messages are expected to reach this node.
@@ -170,8 +176,9 @@ impl Repair {
     pub(crate) fn on_replies_lost(&mut self, cx: &Env<'_>, node: NodeId) {
         let soon = cx.now + cx.config.broadcast.max_graft_timeout;
         for origin in self.missing.origins() {
-            let request = self.missing.get_mut(origin).and_then(|gap| gap.request.as_mut());
-            if let Some(request) = request.filter(|request| request.node == node) {
+            let Some(gap) = self.missing.get_mut(origin) else { continue };
+            gap.offer(node).into_iter().for_each(|offer| offer.requested = 0);
+            if let Some(request) = gap.request.as_mut().filter(|request| request.node == node) {
                 request.in_transit_until = request.in_transit_until.min(soon);
                 self.missing.set_due_by(origin, soon);
             }

@@ -198,6 +198,7 @@ impl Repair {
         if let Some(seen) = seen.get_mut(origin) {
             seen.on_revealed(highest, None);
         }
+        self.on_answered(cx, from, origin, (first, last));
         self.missing.set_due_by(origin, cx.now);
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Offered messages first get some time to arrive by eager push (the paper's first timeout). Then the
 //! neighbors that offer them are asked in turn, each with a timeout that adapts to its link, like TCP's
-//! retransmission timeout.
+//! retransmission timeout. Only the first is asked for a whole backlog at once (`probes.rs`).
 //!
 //! For a quiet origin the GRAFT makes the link eager, as in the paper. A busy origin is late because its
 //! path is slow, and the next heartbeat would choose that path again. So the neighbor becomes its
@@ -18,6 +18,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::missing::{Offer, Request, Wait};
+use super::probes::Probe;
 use super::{Decision, Path, Repair};
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::flow::Supplier;
@@ -40,6 +41,8 @@ const MIN_TENURE: Duration = Duration::from_secs(1);
 /// How many of the offered messages a request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Extent {
+    /// A few, to compare the neighbor with those that were asked for all.
+    Probe,
     /// As many as fit into one GRAFT.
     Start,
     All,
@@ -126,7 +129,7 @@ impl Repair {
     /// The timeout for the reply to a GRAFT (the paper's second timeout). It is two round trips, or the
     /// neighbor's usual reply time if that is longer. It doubles with each retry to the same neighbor,
     /// up to `max_graft_timeout`.
-    fn reply_timeout(&self, cx: &Env<'_>, node: NodeId, attempts: u8) -> Duration {
+    pub(super) fn reply_timeout(&self, cx: &Env<'_>, node: NodeId, attempts: u8) -> Duration {
         let config = &cx.config.broadcast;
         let source = self.sources.get(&node);
         let estimate = source.and_then(|source| source.round_trip).map(|span| span * 2);
@@ -174,6 +177,7 @@ impl Repair {
         let MessageId { origin, sequence } = first.id;
         let mut expected = Expected::default();
         self.missing.remove_subjects(origin, (sequence, last));
+        self.check_reply(cx, from, origin, (sequence, last));
         let Some(gap) = self.missing.get_mut(origin) else { return expected };
         for offer in
             gap.offers.iter().filter(|it| it.numbers.missing(sequence, last).next().is_none())
@@ -238,14 +242,29 @@ impl Repair {
         expected
     }
 
+    /// Counts new messages as a reply if their sender was asked for them.
+    fn check_reply(&mut self, cx: &Env<'_>, from: NodeId, origin: Instance, run: (u64, u64)) {
+        let (first, last) = run;
+        let offer = self.missing.get_mut(origin).and_then(|gap| gap.offer(from));
+        let Some(offer) = offer.filter(|offer| offer.asked_at.is_some()) else { return };
+        // A reply that goes beyond a probe belongs to an earlier request.
+        if matches!(offer.probe, Probe::Running { last: end, .. } if end < last) {
+            offer.probe = Probe::Slower;
+        }
+        self.on_replies(cx, from, last - first + 1);
+        self.on_answered(cx, from, origin, run);
+    }
+
     /// Updates the delay estimate when a late eager push duplicates a requested message.
     pub(crate) fn on_duplicate(
         &mut self,
         cx: &mut Env<'_>,
         from: NodeId,
         id: MessageId,
+        count: u64,
         own: bool,
     ) {
+        self.on_replies(cx, from, count);
         if let Some(since) = self.recent.take(id, from) {
             self.eager_delays[usize::from(own)].add_sample(cx.now.since(since));
             cx.counters.spurious_grafts += 1;
@@ -352,12 +371,13 @@ impl Repair {
         // History must not hide that the live messages have stopped.
         let received = seen.received(origin);
         let is_history = first <= received;
-        if is_history
-            && !path.is_paced
-            && let Some(live) = gap.stalled_live(received)
-        {
-            let node = self.choose_source(seen, path, live)?;
+        let live = gap.stalled_live(received).filter(|_| is_history && !path.is_paced);
+        if let Some(node) = gap.faster_source(first) {
             return self.request(cx, seen, path, node, Extent::All);
+        }
+        if let Some(live) = live {
+            let node = self.choose_source(seen, path, live)?;
+            return self.request_or_probe(cx, seen, path, node, live, Extent::All);
         }
 
         let has_first = |node: &NodeId| {
@@ -368,7 +388,7 @@ impl Repair {
             request => (None, request.as_ref().map(|request| request.node)),
         };
         if let Some(node) = answered.filter(has_first) {
-            return self.request(cx, seen, path, node, Extent::All);
+            return self.request_or_probe(cx, seen, path, node, first, Extent::All);
         }
 
         // Evictions advance `first` too, but only an arrival is progress.
@@ -399,14 +419,44 @@ impl Repair {
             return None;
         }
 
-        if let Some(offer) = overdue.and_then(|node| gap.offer(node)).filter(|it| it.attempts > 0) {
-            let source = self.sources.get_mut(&offer.node)?;
-            source.reply_delay.add_sample(cx.now.since(offer.asked_at?));
-        }
+        let unanswered = overdue.and_then(|node| gap.offer(node)).filter(|it| it.attempts > 0);
+        let unanswered = unanswered.and_then(|offer| Some((offer.node, offer.asked_at?)));
         let is_hole = seen.numbers(origin).last() > Some(first);
         // A repeated request only checks whether the first messages were dropped.
         let is_repeated = overdue == Some(node) || (is_sending && !is_hole);
-        self.request(cx, seen, path, node, if is_repeated { Extent::Start } else { Extent::All })
+        let extent = if is_repeated { Extent::Start } else { Extent::All };
+        if let Some((late, asked_at)) = unanswered
+            && self.next_probe_at(cx, origin, first, node).is_none()
+        {
+            self.sources.get_mut(&late)?.reply_delay.add_sample(cx.now.since(asked_at));
+        }
+        self.request_or_probe(cx, seen, path, node, first, extent)
+    }
+
+    /// Asks a neighbor for the messages from `first` on. If a neighbor owes them already, it sends a probe
+    /// or goes on waiting.
+    fn request_or_probe(
+        &mut self,
+        cx: &mut Env<'_>,
+        seen: &mut Seen,
+        path: Path<'_>,
+        node: NodeId,
+        first: u64,
+        extent: Extent,
+    ) -> Option<Decision> {
+        let gap = self.missing.get_mut(path.origin)?;
+        let is_busy = path.is_busy || gap.offer(node)?.is_busy;
+        if is_busy || !gap.is_owed(first) {
+            return self.request(cx, seen, path, node, extent);
+        }
+
+        let wait = gap.wait?;
+        let Some(deadline) = self.next_probe_at(cx, path.origin, first, node) else {
+            return self.request(cx, seen, path, node, Extent::Probe);
+        };
+        let supplier = path.supplier.map(|it| it.node);
+        self.set_wait(seen, path.origin, supplier, (first, wait.last), wait.since, deadline);
+        None
     }
 
     /// Chooses the neighbor to ask for the messages from `first` on.
@@ -457,6 +507,8 @@ impl Repair {
             // Its next status renews the offer.
             offer.attempts = 0;
             offer.received = 0;
+            offer.requested = 0;
+            offer.probe = Probe::Untried;
             gap.unoffered = None;
             let count = gap.request.as_ref().map_or(0, |request| request.numbers.count());
             self.withdraw_offer(cx, seen, node, origin, (0, u64::MAX));
@@ -472,7 +524,7 @@ impl Repair {
         let wanted =
             offer.numbers.iter().flat_map(|(first, last)| arrived.missing(first, last.min(limit)));
         let max_named = if is_busy || extent == Extent::Start { MAX_ANNOUNCED } else { MAX_NAMED };
-        let named: Vec<u64> = wanted.take(max_named.min(quota)).collect();
+        let mut named: Vec<u64> = wanted.take(max_named.min(quota)).collect();
         let mut rest = Ranges::EMPTY;
         if is_busy && extent == Extent::All {
             rest = offer.numbers.clone();
@@ -483,7 +535,13 @@ impl Repair {
         let route = offer.route;
         let numbers: Ranges = named.iter().map(|it| (*it, *it)).chain(rest.iter()).collect();
         let awaited = (*named.first()?, wait.last.max(numbers.last()?));
-        cx.counters.grafts = cx.counters.grafts.saturating_add(numbers.count());
+        if is_busy {
+            gap.offers.iter_mut().for_each(|offer| offer.requested = 0);
+        } else {
+            named.truncate(gap.on_request(&self.sources, node, &named, extent == Extent::Probe));
+        }
+        let count = rest.count().saturating_add(named.len() as u64);
+        cx.counters.grafts = cx.counters.grafts.saturating_add(count);
         gap.request = Some(Request { node, numbers, in_transit_until: cx.now, in_transit: None });
 
         let timeout = self.reply_timeout(cx, node, attempts);

@@ -182,3 +182,40 @@ fn a_node_depends_on_a_former_neighbor_until_a_current_one_offers_as_much() {
         );
     }
 }
+
+/// A receiver that has asked the first of three holders for 96 messages, and then probed the second.
+fn probing() -> (Receiver, [NodeId; 3]) {
+    let (mut receiver, mut holders) = Receiver::new();
+    holders.sort();
+    for holder in holders {
+        (1..=96).for_each(|sequence| receiver.announce(holder, sequence));
+    }
+    assert_eq!(receiver.decide(), graft(holders[0], 1..=96));
+    assert_eq!(receiver.decide(), graft(holders[1], 1..=6));
+    (receiver, holders)
+}
+
+fn graft(node: NodeId, numbers: core::ops::RangeInclusive<u64>) -> Option<Decision> {
+    Some(Decision::Graft { node, tree: Some(TreeId::Shared), named: numbers.collect() })
+}
+
+#[test]
+fn a_probe_wins_only_if_it_is_twice_as_fast_as_the_first_reply() {
+    for (by_first, is_faster) in [(2, true), (3, false)] {
+        let (mut receiver, [first, second, third]) = probing();
+        (1..=by_first).for_each(|sequence| receiver.arrive(first, sequence));
+        (by_first + 1..=6).for_each(|sequence| receiver.arrive(second, sequence));
+        let expected = if is_faster { graft(second, 7..=96) } else { graft(third, 7..=11) };
+        assert_eq!(receiver.decide(), expected);
+    }
+}
+
+#[test]
+fn a_neighbor_whose_cache_has_lost_the_probe_is_asked_for_the_rest_at_once() {
+    let (mut receiver, [_, second, _]) = probing();
+    let cx = &receiver.solo.cx();
+    let denied_at = cx.now;
+    receiver.repair.withdraw_offer(cx, &mut receiver.seen, second, origin(), (1, 6));
+    assert_eq!(receiver.decide(), graft(second, 7..=96));
+    assert_eq!(receiver.solo.cx().now, denied_at);
+}

@@ -10,6 +10,7 @@ mod hostile;
 mod losses;
 pub(crate) mod net;
 mod parents;
+mod probes;
 mod range_requests;
 mod reports;
 mod restarts;

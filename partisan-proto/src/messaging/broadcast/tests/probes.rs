@@ -1,0 +1,100 @@
+//! A late backlog is requested in full again only from a neighbor that has proved to be faster.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::net::{Net, ms, plumtree};
+use crate::types::{Duration, MessageId};
+use crate::wire::{FEATURE_FLOW, Frame, PlumtreeMessage};
+
+const COUNT: usize = 96;
+/// The length of a probe of the whole backlog.
+const PROBE: usize = 6;
+const JOINER: usize = 4;
+const HOLDERS: [usize; 3] = [1, 2, 3];
+
+/// The holders have a backlog of node 0, and the joiner has just asked one of them for it, in vain.
+struct Scene {
+    net: Net,
+    ids: Vec<MessageId>,
+    first: usize,
+}
+
+impl Scene {
+    fn new(old_nodes: &[usize]) -> Self {
+        let mut net = Net::new(5);
+        HOLDERS.iter().for_each(|holder| net.connect(0, *holder));
+        let ids = Vec::from_iter((0..COUNT).map(|_| net.broadcast(0)));
+        net.advance(Duration::from_secs(20));
+
+        for holder in HOLDERS {
+            match old_nodes.contains(&holder) {
+                true => net.connect_with(JOINER, holder, FEATURE_FLOW),
+                false => net.connect(JOINER, holder),
+            }
+        }
+        let mut scene = Self { net, ids, first: 0 };
+        scene.net.filter = Box::new(|_, _, frame| !matches!(frame, Frame::Broadcast(_)));
+        let (first, count) = scene.next_request();
+        assert_eq!(count, COUNT);
+        scene.first = first;
+        scene.net.filter = Box::new(move |from, _, _| from != first);
+        scene
+    }
+
+    /// Waits for the joiner's next GRAFT. Returns its receiver, and how many messages it names.
+    fn next_request(&mut self) -> (usize, usize) {
+        let request = (0..10_000).find_map(|_| self.step());
+        request.expect("the joiner sends a request")
+    }
+
+    fn step(&mut self) -> Option<(usize, usize)> {
+        self.net.advance(Duration::from_micros(500));
+        let log = self.net.take_log();
+        plumtree(&log).into_iter().find_map(|(from, to, message)| match message {
+            PlumtreeMessage::Graft(graft) if from == JOINER && !graft.wanted.is_empty() => {
+                Some((to, graft.wanted.len()))
+            }
+            _ => None,
+        })
+    }
+
+    fn count_received(&self) -> usize {
+        self.ids.iter().filter(|id| self.net.peers[JOINER].has(**id)).count()
+    }
+}
+
+#[test]
+fn a_neighbor_that_answers_a_probe_replaces_a_dead_one_whatever_their_releases() {
+    for old_nodes in [&[][..], &[1], &[2], &[3], &HOLDERS] {
+        let mut scene = Scene::new(old_nodes);
+        let (second, count) = scene.next_request();
+        assert!(second != scene.first && count == PROBE, "{count} from {second}");
+
+        let probed_at = scene.net.now;
+        assert_eq!(scene.next_request(), (second, COUNT - PROBE));
+        assert!(scene.net.now.since(probed_at) <= 2 * scene.net.delay + ms(1));
+        scene.net.advance(2 * scene.net.delay + ms(1));
+        assert_eq!(scene.count_received(), COUNT);
+    }
+}
+
+#[test]
+fn silent_neighbors_get_only_probes_until_one_answers() {
+    let mut scene = Scene::new(&[]);
+    scene.net.filter = Box::new(|_, _, frame| !matches!(frame, Frame::Broadcast(_)));
+    for _ in 0..2 * HOLDERS.len() {
+        assert_eq!(scene.next_request().1, PROBE);
+    }
+
+    scene.net.filter = Box::new(|_, _, _| true);
+    scene.net.advance(Duration::from_secs(10));
+    assert_eq!(scene.count_received(), COUNT);
+}
+
+#[test]
+fn a_neighbor_that_disconnects_is_replaced_without_a_probe() {
+    let mut scene = Scene::new(&[]);
+    scene.net.disconnect(JOINER, scene.first);
+    assert_eq!(scene.next_request().1, COUNT);
+}

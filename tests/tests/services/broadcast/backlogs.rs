@@ -1,0 +1,137 @@
+//! A node that lacks a backlog gets it about once, and soon if any of its neighbors is fast.
+
+use std::time::Duration;
+
+use partisan_proto::Config;
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tokio::{LocalCluster, Node};
+use tokio::time::Instant;
+
+use crate::support::{MINUTE, Outcome, SECOND, ms, pass, start_unjoined};
+
+const HOLDERS: usize = 4;
+const COUNT: u64 = 100;
+const SIZE: usize = 1_000;
+const LATENCY: Duration = ms(30);
+const ROUND_TRIP: Duration = ms(60);
+/// How long a request waits for its reply at most, before the neighbor has ever replied.
+const TIMEOUT: Duration = ms(250);
+
+/// The holders of a backlog, and a node that has just connected to all of them.
+struct Scene {
+    cluster: LocalCluster,
+}
+
+impl Scene {
+    /// The backlog is sent at an even pace over one second, and is `age` older when the last node joins.
+    async fn start(simulation: &Simulation, age: Duration) -> Outcome<Self> {
+        let config: Config = serde_json::from_str(r#"{"manager": {"static": {}}}"#)?;
+        _ = simulation.network().clone().latency(LATENCY, LATENCY);
+        let cluster = start_unjoined(simulation, HOLDERS + 2, config).await?;
+        for holder in 1..HOLDERS {
+            cluster.node(holder).sync_join(cluster.contact(0), MINUTE).await?;
+        }
+        // With a neighbor of its own, the joiner does not take the backlog for history.
+        cluster.node(HOLDERS).sync_join(cluster.contact(HOLDERS + 1), MINUTE).await?;
+        for _ in 0..COUNT {
+            cluster.node(0).broadcast("default", &"x".repeat(SIZE)).await?;
+            pass(SECOND / COUNT as u32).await;
+        }
+        pass(age).await;
+
+        for holder in 0..HOLDERS {
+            cluster.node(HOLDERS).join(cluster.contact(holder)).await?;
+        }
+        Ok(Self { cluster })
+    }
+
+    fn joiner(&self) -> &Node {
+        self.cluster.node(HOLDERS)
+    }
+
+    fn received(&self) -> u64 {
+        self.joiner().counters().protocol.broadcast.received
+    }
+
+    /// Waits until the joiner has sent its first request, which has not arrived yet.
+    async fn until_requested(&self) -> Instant {
+        while self.joiner().counters().protocol.broadcast.grafts == 0 {
+            pass(ms(1)).await;
+        }
+        Instant::now()
+    }
+
+    async fn until_received(&self, count: u64) {
+        while self.received() < count {
+            pass(ms(5)).await;
+        }
+    }
+}
+
+/// Lets the link from each holder in turn fail, so that one run hits the holder that is asked first.
+/// Returns the shortest and the longest time of the repair.
+fn repair_times(fault: impl Fn(&Simulation, &Node, &Node) + Sync) -> (Duration, Duration) {
+    let times = std::sync::Mutex::new(Vec::new());
+    for holder in 0..HOLDERS {
+        Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+            let scene = Scene::start(&simulation, 20 * SECOND).await?;
+            let began = scene.until_requested().await;
+            fault(&simulation, scene.cluster.node(holder), scene.joiner());
+            scene.until_received(COUNT).await;
+            times.lock().unwrap().push(began.elapsed());
+            Ok(())
+        });
+    }
+    let mut times = times.into_inner().unwrap();
+    times.sort();
+    (times[0], times[HOLDERS - 1])
+}
+
+#[test]
+fn a_dead_first_neighbor_costs_one_timeout_and_the_round_trip_of_a_probe() {
+    let (healthy, dead) =
+        repair_times(|simulation, holder, _| simulation.network().crash(holder.id()));
+    assert!(healthy <= ROUND_TRIP + ms(10), "{healthy:?}");
+    assert!(dead > 2 * ROUND_TRIP && dead <= healthy + TIMEOUT + ROUND_TRIP + ms(10), "{dead:?}");
+}
+
+#[test]
+fn a_fast_neighbor_takes_over_from_a_slow_one() {
+    for speed in tier::pick(&[12_000][..], &[2_000, 12_000, 25_000]) {
+        let (healthy, slow) = repair_times(|simulation, holder, joiner| {
+            let limit = Some(*speed);
+            simulation.network().limit_region_bandwidth(&[holder.id()], &[joiner.id()], limit);
+        });
+        let max = healthy + TIMEOUT + ROUND_TRIP + ms(10);
+        assert!(slow > 2 * ROUND_TRIP && slow <= max, "{slow:?} at {speed} bytes/s");
+    }
+}
+
+#[test]
+fn neighbors_behind_one_slow_link_send_a_backlog_about_once() {
+    Sweep::new(tier::seeds(0..5)).once().run(async |simulation: Simulation| -> Outcome {
+        let scene = Scene::start(&simulation, 20 * SECOND).await?;
+        let holders = Vec::from_iter(scene.cluster.nodes()[..HOLDERS].iter().map(Node::id));
+        simulation.network().limit_region_bandwidth(&holders, &[scene.joiner().id()], Some(20_000));
+        scene.until_received(COUNT).await;
+        pass(30 * SECOND).await;
+        let duplicates = scene.joiner().counters().protocol.broadcast.duplicates;
+        assert!(duplicates <= COUNT / 2, "{duplicates} duplicates");
+        Ok(())
+    });
+}
+
+/// The transfer takes longer than the backlog has left in the caches.
+#[test]
+fn a_slow_link_loses_nothing_of_a_backlog_that_is_about_to_expire() {
+    Sweep::new(tier::seeds(0..5)).once().run(async |simulation: Simulation| -> Outcome {
+        let scene = Scene::start(&simulation, 115 * SECOND).await?;
+        let holders = Vec::from_iter(scene.cluster.nodes()[..HOLDERS].iter().map(Node::id));
+        scene.until_requested().await;
+        simulation.network().limit_region_bandwidth(&holders, &[scene.joiner().id()], Some(2_500));
+        pass(3 * MINUTE).await;
+        assert_eq!(scene.received(), COUNT);
+        Ok(())
+    });
+}
