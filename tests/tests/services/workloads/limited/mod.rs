@@ -8,6 +8,8 @@
 //! The limited run must end right, with at most twice the bytes. It may take as long as the other run,
 //! plus five seconds, plus twice the time that its bytes need at their share of the link.
 //!
+//! The scenes of [`regions`] limit the link between two regions instead.
+//!
 //! ```sh
 //! PARTISAN_SIM_SEEDS=0..100 \
 //!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture limited::
@@ -17,6 +19,7 @@ mod cluster;
 mod exchange;
 mod link;
 mod plan;
+mod regions;
 
 use std::time::Duration;
 
@@ -45,7 +48,7 @@ const DRAIN_TIME: Duration = Duration::from_secs(15);
 struct Run {
     verdict: Result<(), String>,
     time: Duration,
-    /// The bytes of all nodes, without the bulk data.
+    /// The bytes of all nodes without the bulk data, or all that cross between two regions.
     bytes: usize,
     /// The bytes that had taken the busiest limited link when the exchange ended.
     bottleneck_bytes: usize,
@@ -62,7 +65,8 @@ fn a_limited_link_delays_data_and_does_not_multiply_it() {
         let unlimited = run(&plan, None, usize::MAX).await?;
         ledger.check_ok("the run without a limit ends right", unlimited.verdict.clone());
         let limited = run(&plan, Some(plan.limit), MAX_BYTES_RATIO * unlimited.bytes).await?;
-        compare(&ledger, &plan, &unlimited, &limited);
+        let transfer = plan.limit.time_for(limited.bottleneck_bytes);
+        compare(&ledger, guarantees(plan.exchange), &unlimited, &limited, transfer);
         Ok(())
     });
 }
@@ -96,8 +100,8 @@ async fn run(plan: &Plan, limit: Option<Limit>, max_bytes: usize) -> Outcome<Run
     Ok(Run { verdict, time, bytes, bottleneck_bytes })
 }
 
-fn compare(ledger: &Ledger, plan: &Plan, unlimited: &Run, limited: &Run) {
-    let [is_right, is_lean, is_prompt] = match plan.exchange {
+const fn guarantees(exchange: Exchange) -> [&'static str; 3] {
+    match exchange {
         Exchange::Directory => [
             "the directory ends right",
             "the directory takes at most twice the bytes",
@@ -113,13 +117,22 @@ fn compare(ledger: &Ledger, plan: &Plan, unlimited: &Run, limited: &Run) {
             "relayed messages take at most twice the bytes",
             "relayed messages take only the time of their bytes",
         ],
-    };
+    }
+}
 
+/// `transfer` is the time that the limited run's bytes need at their share of the link.
+fn compare(
+    ledger: &Ledger,
+    [is_right, is_lean, is_prompt]: [&'static str; 3],
+    unlimited: &Run,
+    limited: &Run,
+    transfer: Duration,
+) {
     ledger.check_ok(is_right, limited.verdict.clone());
     ledger.check(is_lean, limited.bytes <= 2 * unlimited.bytes, || {
         format!("{} bytes instead of {}", limited.bytes, unlimited.bytes)
     });
-    let max_time = unlimited.time + SLACK + 2 * plan.limit.time_for(limited.bottleneck_bytes);
+    let max_time = unlimited.time + SLACK + 2 * transfer;
     ledger.check(is_prompt, limited.time <= max_time, || {
         format!("{:?} instead of at most {max_time:.1?}", limited.time)
     });

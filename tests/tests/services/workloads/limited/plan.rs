@@ -80,6 +80,6 @@ impl Plan {
     }
 }
 
-fn pick<T: Copy>(random: &mut Stream, choices: &[T]) -> T {
+pub(super) fn pick<T: Copy>(random: &mut Stream, choices: &[T]) -> T {
     choices[random.below(choices.len())]
 }
