@@ -181,7 +181,6 @@ fn pairs(from: &[NodeId], to: &[NodeId]) -> impl Iterator<Item = (NodeId, NodeId
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::time::sleep;
 
     use super::super::ip;
     use super::*;
@@ -219,7 +218,7 @@ mod tests {
     }
 
     async fn after<T>(millis: u64, action: impl AsyncFnOnce() -> T) -> T {
-        sleep(ms(millis)).await;
+        sleep_until(Instant::now() + ms(millis)).await;
         action().await
     }
 
