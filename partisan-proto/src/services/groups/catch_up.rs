@@ -36,7 +36,7 @@ const NO_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_TIME: Duration = Duration::from_millis(200);
 /// How often the server checks whether a request to a peer is due.
 const TICK: Duration = Duration::from_millis(20);
-/// How long the server waits for an answer before it [probes](super::fetches) the peer or asks again.
+/// How long the server waits for an answer before it sends a [barrier](super::fetches) or asks again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// For how long after a page the broadcasts that arrive can explain why the next one has not.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(60);
@@ -164,7 +164,7 @@ impl CatchUp {
         }
     }
 
-    /// Asks a peer again at the next tick, because a probe has shown that no answer is in flight.
+    /// Asks a peer again at the next tick, because a barrier has shown that no answer is in flight.
     pub(super) fn on_lost(&mut self, now: Instant, node: NodeId) {
         if let Some(Peer { due: Some(due), is_asked: true, .. }) = self.awaited.get_mut(&node) {
             *due = now;
@@ -265,7 +265,7 @@ impl GroupServer {
     fn poll_peer(&mut self, cx: &mut ActorContext<'_>, poll: Poll) {
         let Poll { node, is_full, is_direct, is_repeat } = poll;
         let subject = if is_full { Subject::All } else { Subject::Changes(node) };
-        if is_repeat && self.probe_if_busy(cx, node, subject).is_some() {
+        if is_repeat && self.check_busy(cx, node, subject).is_some() {
             return;
         }
 

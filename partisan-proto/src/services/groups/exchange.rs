@@ -459,7 +459,7 @@ impl GroupServer {
 
     /// Asks a server for everything that this one lacks, as soon as no answer in flight may bring that.
     pub(super) fn request_all(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        match self.probe_if_busy(cx, node, Subject::All) {
+        match self.check_busy(cx, node, Subject::All) {
             None => self.send_comparison(cx, node, Subject::All),
             Some(busy) if busy == node => self.fetches.defer(node, Subject::All),
             Some(_) => self.schedule(cx, RESUME_INTERVAL, Task::RepeatRequest(node)),
@@ -468,7 +468,7 @@ impl GroupServer {
 
     /// Like [`Self::request_all`], but the other server asks in return if it is behind.
     pub(super) fn exchange_all(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        match self.probe_if_busy(cx, node, Subject::Exchange) {
+        match self.check_busy(cx, node, Subject::Exchange) {
             None => self.send_comparison(cx, node, Subject::Exchange),
             Some(_) => self.fetches.defer(node, Subject::Exchange),
         }
@@ -506,14 +506,14 @@ impl GroupServer {
         Self::send(cx, node, GroupNews::Compare { from, known, all: false, mutual: false }.write());
     }
 
-    /// Lists a server without its heartbeat if its answer must differ from the empty one to a probe. The answer
+    /// Lists a server without its heartbeat if its answer must differ from the empty one to a barrier. The answer
     /// then has at least that heartbeat.
     pub(super) fn with_receipt(
         &self,
         node: NodeId,
         mut known: Vec<RecordState>,
     ) -> Vec<RecordState> {
-        if self.catch_up.is_some() || self.fetches.is_probing(node) {
+        if self.catch_up.is_some() || self.fetches.has_open_barrier(node) {
             known.iter_mut().filter(|state| state.node == node).for_each(|state| state.beat = 0);
         }
         known
@@ -540,7 +540,7 @@ impl GroupServer {
             self.on_own_state(cx, own);
         }
 
-        // The sender of a probe asks again only for what is missing.
+        // The sender of a barrier asks again only for what is missing.
         if !all && known.iter().all(|state| state.node == from) {
             self.sent_changes.forget(from);
             self.sent_values.forget(from);
@@ -640,7 +640,7 @@ impl GroupServer {
         parts.retain(|part| !self.is_dying(cx, &part.state) && !is_stale_rewind(part));
         let progress = self.apply_answer(cx, parts, more);
 
-        // An empty answer may be that to a probe.
+        // An empty answer may be that to a barrier.
         let mut is_complete = !more && answer != Answer::Empty;
         for state in known.iter().filter(|state| self.records.lags_behind(state)) {
             self.gaps.prefer(state.node, from);

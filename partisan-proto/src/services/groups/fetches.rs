@@ -4,18 +4,18 @@
 //! the timers of the [catch-up](super::catch_up) and of [repairs](super::repair) repeat a request only
 //! if its answer is known to be missing:
 //!
-//! - While a server has not answered, it gets a *probe* in place of a request for the same data. That is a
+//! - While a server has not answered, it gets a *barrier* in place of a request for the same data. That is a
 //!   comparison of no records, whose answer is empty. A server answers in FIFO order, so an answer to the
-//!   probe proves that nothing older is in flight. The deferred request follows at once.
+//!   barrier proves that nothing older is in flight. The deferred request follows at once.
 //! - The server that is sending a long record is its *source*. No other server is asked for that data
 //!   until the next page is overdue. The record's owner becomes the source only with its first page, so that
 //!   one that is cut off does not hold up a server that answers.
-//! - Servers of 0.1.1 send no empty answers. So a server before 0.1.3 gets no probes, and a request to it counts as
-//!   lost after a backoff. While the release of a silent server is unknown, the probes ask it for this node's own
+//! - Servers of 0.1.1 send no empty answers. So a server before 0.1.3 gets no barriers, and a request to it counts as
+//!   lost after a backoff. While the release of a silent server is unknown, the barriers ask it for this node's own
 //!   heartbeat, which every release sends.
 //!
 //! Answers do not name their requests, so each is matched with the oldest request that it fits. After a loss, that
-//! can cost a further probe, but repeats no data.
+//! can cost a further barrier, but repeats no data.
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -30,12 +30,12 @@ use crate::types::{Duration, Instant, NodeId};
 /// answer took.
 pub(super) const MIN_PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_PAGE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The bounds of the interval between probes. Between them, it is a quarter of the time that the
+/// The bounds of the interval between barriers. Between them, it is a quarter of the time that the
 /// server has been silent.
-const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(100);
-const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// After this long without an answer, a server of an unknown release may be one that ignores empty probes.
-const EMPTY_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const MIN_BARRIER_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_BARRIER_INTERVAL: Duration = Duration::from_secs(2);
+/// After this long without an answer, a server of an unknown release may be one that ignores empty barriers.
+const EMPTY_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first backoff for a server before 0.1.3.
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
 /// It is shorter than the interval of the periodic comparisons, because they carry heartbeats.
@@ -103,9 +103,9 @@ impl Fetches {
         (3 * answer_time).clamp(MIN_PAGE_TIMEOUT, MAX_PAGE_TIMEOUT)
     }
 
-    /// Whether an empty answer from this server could be the answer to a probe.
-    pub(super) fn is_probing(&self, server: NodeId) -> bool {
-        self.by_server.get(&server).is_some_and(|it| it.requests.iter().any(Request::is_probe))
+    /// Whether an empty answer from this server could be the answer to a barrier.
+    pub(super) fn has_open_barrier(&self, server: NodeId) -> bool {
+        self.by_server.get(&server).is_some_and(|it| it.requests.iter().any(Request::is_barrier))
     }
 
     /// Keeps a request until the server has answered the earlier ones for the same data.
@@ -187,20 +187,20 @@ impl Fetches {
         }
     }
 
-    /// For how long a server has owed an answer, if it needs a probe: none follows its last request, or that
-    /// probe may have been lost.
-    fn silence_to_probe(&self, now: Instant, server: NodeId) -> Option<Duration> {
+    /// For how long a server has owed an answer, if it needs a barrier: none follows its last request, or that
+    /// barrier may have been lost.
+    fn silence_without_barrier(&self, now: Instant, server: NodeId) -> Option<Duration> {
         let responder = self.by_server.get(&server)?;
         let age = responder.age(now)?;
-        let interval = (age / 4).clamp(MIN_PROBE_INTERVAL, MAX_PROBE_INTERVAL);
+        let interval = (age / 4).clamp(MIN_BARRIER_INTERVAL, MAX_BARRIER_INTERVAL);
         let last = responder.requests.back()?;
-        (!last.is_probe() || now.since(last.sent_at) >= interval).then_some(age)
+        (!last.is_barrier() || now.since(last.sent_at) >= interval).then_some(age)
     }
 }
 
 impl GroupServer {
-    /// Like [`Fetches::busy_server`], and probes that server.
-    pub(super) fn probe_if_busy(
+    /// Like [`Fetches::busy_server`], and sends that server a barrier.
+    pub(super) fn check_busy(
         &mut self,
         cx: &mut ActorContext<'_>,
         server: NodeId,
@@ -211,17 +211,17 @@ impl GroupServer {
             self.fetches.give_up_if_due(now, server);
         }
         let busy = self.fetches.busy_server(now, server, subject)?;
-        if let Some(silence) = self.fetches.silence_to_probe(now, busy) {
-            self.probe(cx, busy, silence);
+        if let Some(silence) = self.fetches.silence_without_barrier(now, busy) {
+            self.send_barrier(cx, busy, silence);
         }
         Some(busy)
     }
 
-    fn probe(&mut self, cx: &mut ActorContext<'_>, server: NodeId, silence: Duration) {
+    fn send_barrier(&mut self, cx: &mut ActorContext<'_>, server: NodeId, silence: Duration) {
         let from = cx.me().node;
         let own = match self.release_of(server) {
             Release::Early => return,
-            Release::Unknown if silence >= EMPTY_PROBE_TIMEOUT => self.records.state(from),
+            Release::Unknown if silence >= EMPTY_BARRIER_TIMEOUT => self.records.state(from),
             _ => None,
         };
         let known = Vec::from_iter(own.map(|own| RecordState { beat: 0, ..own }));
@@ -283,7 +283,7 @@ impl Subject {
 /// What an answer contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// Nothing about other nodes, so it may answer a probe.
+    /// Nothing about other nodes, so it may answer a barrier.
     Empty,
     /// Changes or heartbeats.
     Records,
@@ -319,7 +319,7 @@ pub(super) enum Release {
 /// A server that has been asked.
 #[derive(Debug, Default)]
 struct Responder {
-    /// The unanswered requests and probes, oldest first.
+    /// The unanswered requests and barriers, oldest first.
     requests: VecDeque<Request>,
     deferred: OrderedSet<Subject>,
     /// How long the last answer took that was not empty.
@@ -333,12 +333,12 @@ impl Responder {
         self.requests.iter().any(|request| request.covers(subject))
     }
 
-    /// The age of the oldest request that is no probe.
+    /// The age of the oldest request that is no barrier.
     fn age(&self, now: Instant) -> Option<Duration> {
-        self.requests.iter().find(|it| !it.is_probe()).map(|it| now.since(it.sent_at))
+        self.requests.iter().find(|it| !it.is_barrier()).map(|it| now.since(it.sent_at))
     }
 
-    /// The age at which a request counts as lost, if no probe can tell.
+    /// The age at which a request counts as lost, if no barrier can tell.
     fn backoff(&self) -> Duration {
         (MIN_BACKOFF + self.waited).max(3 * self.answer_time).min(MAX_BACKOFF)
     }
@@ -346,13 +346,13 @@ impl Responder {
 
 #[derive(Debug)]
 struct Request {
-    /// Either all or none of them are about values. They are sorted, and a probe has none.
+    /// Either all or none of them are about values. They are sorted, and a barrier has none.
     subjects: Vec<Subject>,
     sent_at: Instant,
 }
 
 impl Request {
-    const fn is_probe(&self) -> bool {
+    const fn is_barrier(&self) -> bool {
         self.subjects.is_empty()
     }
 
@@ -363,7 +363,7 @@ impl Request {
 
     fn fits(&self, answer: Answer) -> bool {
         match answer {
-            Answer::Empty => self.is_probe() || self.covers(Subject::All),
+            Answer::Empty => self.is_barrier() || self.covers(Subject::All),
             Answer::Records | Answer::Duplicate => self.covers(Subject::All),
             Answer::Values(owner) | Answer::NoValues(owner) => self.covers(Subject::Values(owner)),
         }

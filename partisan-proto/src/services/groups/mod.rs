@@ -50,8 +50,8 @@
 //! that the pages omit. A server asks for the next page only after progress, and otherwise backs off.
 //!
 //! On a slow link, a page may be queued for seconds. So a server whose request is unanswered sends a small
-//! probe, and repeats the request only if the probe's answer arrives without the page. It fetches a long
-//! record from one peer at a time, and turns to another one when a page is overdue.
+//! *barrier* behind it, and repeats the request only if the barrier's answer arrives without the page. It fetches a
+//! long record from one peer at a time, and turns to another one when a page is overdue.
 //!
 //! **Invariants, and why replicas converge.**
 //!

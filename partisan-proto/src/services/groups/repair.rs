@@ -273,7 +273,7 @@ impl GroupServer {
             let busy = to.and_then(|to| self.fetches.busy_server(now, to, subject));
             let Some(gap) = self.gaps.by_node.get_mut(&node) else { continue };
             gap.due = now + cx.rtt().exchange(gap.backoff());
-            // A request that another server holds up only probes that server, so it keeps its turn.
+            // A request that another server holds up only sends that server a barrier, so it keeps its turn.
             if busy.is_none() || busy == to {
                 gap.attempts = attempts.wrapping_add(1);
                 gap.asked = if to == neighbor { neighbor } else { asked };
@@ -330,7 +330,7 @@ impl GroupServer {
             // During the catch-up, every request for changes is one for all of them.
             let is_widened = self.catch_up.is_some() && matches!(subject, Subject::Changes(_));
             let asked = if is_widened { Subject::All } else { subject };
-            match (self.probe_if_busy(cx, to, asked), subject) {
+            match (self.check_busy(cx, to, asked), subject) {
                 (Some(busy), _) if busy == to => self.fetches.defer(to, subject),
                 (None, Subject::Changes(node)) => records.push(node),
                 (None, Subject::Values(node)) => {

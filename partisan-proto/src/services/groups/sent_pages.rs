@@ -1,8 +1,8 @@
 //! Keeps a server from repeating a page for a requester that asks again on a timer.
 //!
 //! Servers before 0.1.11 repeat a request after 100 ms, even if its answer is still queued. So a request for the last
-//! page that its sender got is ignored until a backoff has passed. Later servers [probe](super::fetches) first, and
-//! ask again only if the page is missing. A probe therefore ends the backoff.
+//! page that its sender got is ignored until a backoff has passed. Later servers send a [barrier](super::fetches)
+//! first, and ask again only if the page is missing. A barrier therefore ends the backoff.
 
 use bytes::Bytes;
 

@@ -15,7 +15,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// A message that the server has sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sent {
-    Probe,
+    Barrier,
     AskChanges,
     AskValues(NodeId),
 }
@@ -79,7 +79,10 @@ fn run(server: &mut Server, span: Duration) -> Vec<(NodeId, Sent)> {
         let Effect::Send(send) = effect else { continue };
         match (read_news(&send.payload), MemberMessage::read(&send.payload)) {
             (Some(GroupNews::Compare { known, .. }), _) => {
-                sent.push((send.to, if known.is_empty() { Sent::Probe } else { Sent::AskChanges }));
+                sent.push((
+                    send.to,
+                    if known.is_empty() { Sent::Barrier } else { Sent::AskChanges },
+                ));
             }
             (_, Some(MemberMessage::AskValuesOf(requests))) => {
                 sent.extend(requests.iter().map(|(owner, _)| (send.to, Sent::AskValues(*owner))));
@@ -109,7 +112,7 @@ fn a_server_without_the_values_says_so() {
 }
 
 #[test]
-fn neighbors_that_say_that_they_lack_the_values_take_turns_without_probes() {
+fn neighbors_that_say_that_they_lack_the_values_take_turns_without_barriers() {
     let mut server = connected(&NEIGHBORS);
     announce_values(&mut server, OWNER);
     let mut sent = Vec::new();
@@ -125,13 +128,13 @@ fn neighbors_that_say_that_they_lack_the_values_take_turns_without_probes() {
     assert!(asked[0] != asked[1] && asked[0] == asked[2], "{asked:?}");
 }
 
-/// Servers before 0.1.12 answer only the probe.
+/// Servers before 0.1.12 answer only the barrier.
 #[test]
 fn a_neighbor_keeps_its_turn_while_another_is_silent() {
     let mut server = connected(&NEIGHBORS);
     announce_values(&mut server, OWNER);
     let first = asked_for(OWNER, &run(&mut server, TICK))[0];
-    assert_eq!(run(&mut server, TICK), [(first, Sent::Probe)]);
+    assert_eq!(run(&mut server, TICK), [(first, Sent::Barrier)]);
 
     server.message(GroupNews::Answer { from: first, parts: vec![], more: false }.write());
     let next = asked_for(OWNER, &run(&mut server, 2 * TICK));

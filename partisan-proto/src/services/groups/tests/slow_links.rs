@@ -19,7 +19,7 @@ struct Peer {
     node: NodeId,
     records: Records,
     transfers: Transfers,
-    /// The comparisons that it has not answered, probes included.
+    /// The comparisons that it has not answered, barriers included.
     requests: Vec<(Vec<RecordState>, bool)>,
     requests_for_values: usize,
 }
@@ -43,12 +43,12 @@ impl Peer {
         Self { node, records, transfers, requests: vec![], requests_for_values: 0 }
     }
 
-    fn probes(&self) -> usize {
-        self.requests.iter().filter(|request| is_probe(request)).count()
+    fn barriers(&self) -> usize {
+        self.requests.iter().filter(|request| is_barrier(request)).count()
     }
 
     fn comparisons(&self) -> usize {
-        self.requests.len() - self.probes()
+        self.requests.len() - self.barriers()
     }
 
     /// Answers its oldest request.
@@ -73,7 +73,7 @@ impl Peer {
     }
 }
 
-fn is_probe((known, all): &(Vec<RecordState>, bool)) -> bool {
+fn is_barrier((known, all): &(Vec<RecordState>, bool)) -> bool {
     !all && known.iter().all(|state| state.node == NodeId::from_u64(1))
 }
 
@@ -123,13 +123,13 @@ fn version(server: &Server) -> u64 {
 }
 
 #[test]
-fn each_page_is_requested_once_however_late_the_answers_to_its_probes_are() {
+fn each_page_is_requested_once_however_late_the_answers_to_its_barriers_are() {
     let mut owner = Peer::owner(4);
     let mut server = joined(&[5]);
     for page in 1..=4 {
         run(&mut server, millis(1_500), &mut [&mut owner]);
         assert_eq!(owner.comparisons(), 1);
-        assert!(owner.probes() > 0);
+        assert!(owner.barriers() > 0);
 
         owner.answer_all(&mut server);
         assert_eq!(version(&server), page * PAGE);
@@ -137,7 +137,7 @@ fn each_page_is_requested_once_however_late_the_answers_to_its_probes_are() {
 }
 
 #[test]
-fn the_answer_to_a_probe_repeats_a_lost_request_and_does_not_end_the_catch_up() {
+fn the_answer_to_a_barrier_repeats_a_lost_request_and_does_not_end_the_catch_up() {
     let mut owner = Peer::owner(1);
     let mut server = joined(&[5]);
     let lookup = look_up(&mut server);
@@ -169,7 +169,7 @@ fn another_peer_is_asked_only_when_the_next_page_is_overdue() {
 }
 
 #[test]
-fn missing_changes_and_values_are_requested_again_only_after_the_answer_to_a_probe() {
+fn missing_changes_and_values_are_requested_again_only_after_the_answer_to_a_barrier() {
     for lacks_changes in [true, false] {
         let mut owner = Peer::owner(0);
         owner.records.renew(at(0), values_name(OWNER), process(5, 1));
@@ -185,7 +185,7 @@ fn missing_changes_and_values_are_requested_again_only_after_the_answer_to_a_pro
         run(&mut server, 4 * SECOND, &mut [&mut owner]);
         assert_eq!(requests(&owner), 1);
 
-        owner.requests.retain(is_probe);
+        owner.requests.retain(is_barrier);
         owner.requests_for_values = 0;
         owner.answer_all(&mut server);
         run(&mut server, Duration::ZERO, &mut [&mut owner]);
@@ -194,7 +194,7 @@ fn missing_changes_and_values_are_requested_again_only_after_the_answer_to_a_pro
 }
 
 #[test]
-fn a_server_that_answers_no_probes_is_asked_again_after_a_growing_backoff() {
+fn a_server_that_answers_no_barriers_is_asked_again_after_a_growing_backoff() {
     let mut early = Peer::new(OWNER, owner(PAGE));
     let mut server = settled();
     early.greet(&mut server);
@@ -203,19 +203,19 @@ fn a_server_that_answers_no_probes_is_asked_again_after_a_growing_backoff() {
         run(&mut server, seconds * SECOND, &mut [&mut early]);
         early.comparisons()
     });
-    assert_eq!((counts, early.probes()), ([3, 4, 5], 0));
+    assert_eq!((counts, early.barriers()), ([3, 4, 5], 0));
 }
 
 /// A server of 0.1.1 sends no empty answers.
 #[test]
-fn a_silent_server_of_an_unknown_release_gets_a_probe_that_every_release_answers() {
+fn a_silent_server_of_an_unknown_release_gets_a_barrier_that_every_release_answers() {
     let mut early = Peer::new(OWNER, owner(PAGE));
     let mut server = joined(&[5]);
     let own = server.actor().engine().server().records.since(server.me().node, 0).unwrap();
     early.records.apply(at(0), own);
     run(&mut server, millis(1_500), &mut [&mut early]);
 
-    early.requests.retain(|request @ (known, _)| is_probe(request) && !known.is_empty());
+    early.requests.retain(|request @ (known, _)| is_barrier(request) && !known.is_empty());
     early.answer_all(&mut server);
     run(&mut server, millis(20), &mut [&mut early]);
     assert_eq!(early.comparisons(), 1);
@@ -376,7 +376,7 @@ fn is_answered(server: &mut Server, request: &Bytes) -> bool {
 }
 
 #[test]
-fn a_requester_that_does_not_probe_gets_the_same_page_ever_more_rarely() {
+fn a_requester_without_barriers_gets_the_same_page_ever_more_rarely() {
     let (mut server, requests) = responder();
     for request in requests {
         let answered = (0..32).filter(|_| {
@@ -388,12 +388,12 @@ fn a_requester_that_does_not_probe_gets_the_same_page_ever_more_rarely() {
 }
 
 #[test]
-fn a_probe_or_a_new_session_ends_the_backoff_of_a_page() {
-    let probe = GroupNews::Compare { from: OTHER, known: vec![], all: false, mutual: false };
+fn a_barrier_or_a_new_session_ends_the_backoff_of_a_page() {
+    let barrier = GroupNews::Compare { from: OTHER, known: vec![], all: false, mutual: false };
     let (mut server, requests) = responder();
     for request in requests {
         assert!(is_answered(&mut server, &request) && !is_answered(&mut server, &request));
-        assert!(is_answered(&mut server, &probe.write()) && is_answered(&mut server, &request));
+        assert!(is_answered(&mut server, &barrier.write()) && is_answered(&mut server, &request));
         connect(&mut server, 9);
         assert!(is_answered(&mut server, &request));
     }
