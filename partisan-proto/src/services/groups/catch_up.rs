@@ -13,15 +13,16 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::comparison::{Comparison, Kind, unknown_record};
 use super::discovery::MAX_RESPONDERS;
 use super::exchange::Task;
 use super::fetches::{MIN_PAGE_TIMEOUT, Subject};
 use super::messages::MemberMessage;
-use super::{GroupCall, GroupNews, GroupReply, GroupServer, RecordState, ServerRun};
+use super::{GroupCall, GroupReply, GroupServer};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, Incarnation, Instant, NodeId, Serial};
+use crate::types::{Duration, Instant, NodeId};
 
 /// How long a new server waits for unresponsive peers before it serves cluster names anyway, as it
 /// would during a network partition. It waits up to half as long again if the round trip exceeds 150 ms.
@@ -269,15 +270,13 @@ impl GroupServer {
             return;
         }
 
-        let no_run = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(0) };
-        let unknown = RecordState { node, server: no_run, beat: 0, version: 0 };
-        let known = match is_full {
-            true => self.records.states().collect(),
-            false => vec![self.records.state(node).unwrap_or(unknown)],
+        let (kind, known) = match is_full {
+            true => (Kind::Exchange, self.records.states().collect()),
+            false => {
+                (Kind::Partial, vec![self.records.state(node).unwrap_or(unknown_record(node))])
+            }
         };
-        let known = self.with_receipt(node, known);
-        let request =
-            GroupNews::Compare { from: cx.me().node, known, all: is_full, mutual: is_full };
+        let request = self.with_receipt(node, Comparison { kind, known }).into_news(cx.me().node);
         self.fetches.on_request(cx.now(), node, vec![subject]);
 
         // The departures must arrive first, because the roster waits only for the comparison.

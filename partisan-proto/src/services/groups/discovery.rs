@@ -9,8 +9,7 @@
 //!
 //! Any other new session costs one message each way, and no broadcast.
 
-use alloc::vec;
-
+use super::comparison::Comparison;
 use super::detector::{Heartbeat, Input, RECONNECT_DELAY};
 use super::exchange::Task;
 use super::messages::MemberMessage;
@@ -216,13 +215,7 @@ impl GroupServer {
     /// heartbeat, so that a server before 0.1.3 finds itself behind and reacts in the same way.
     pub(super) fn invite(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         if let Some(own) = self.raise_heartbeat(cx) {
-            let from = own.node;
-            let known = vec![own];
-            Self::send(
-                cx,
-                node,
-                GroupNews::Compare { from, known, all: false, mutual: true }.write(),
-            );
+            Self::send(cx, node, Comparison::invitation(own).into_news(own.node).write());
         }
     }
 

@@ -10,6 +10,7 @@ use core::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
+use super::comparison::{Comparison, Kind};
 use super::detector::{Heartbeat, Input, Timer};
 use super::fetches::{Answer, Subject};
 use super::messages::{MemberMessage, NodeValues};
@@ -149,12 +150,13 @@ impl GroupServer {
         match news {
             GroupNews::Record(part) => self.on_record(cx, part),
             GroupNews::Lost(lost) => self.on_death_notice(cx, Notice::from_wire(lost)),
-            // This combination of flags encodes an invitation, in a form that every release reads.
-            GroupNews::Compare { from, known, all: false, mutual: true } => {
-                self.on_invitation(cx, from, &known);
-            }
             GroupNews::Compare { from, known, all, mutual } => {
-                self.on_compare(cx, from, &known, all, mutual);
+                match Comparison::from_wire(from, known, all, mutual) {
+                    Comparison { kind: Kind::Invitation, known } => {
+                        self.on_invitation(cx, from, &known)
+                    }
+                    Comparison { kind, known } => self.on_compare(cx, from, kind, &known),
+                }
             }
             GroupNews::Answer { from, parts, more } => self.on_answer(cx, from, parts, more),
         }
@@ -479,11 +481,12 @@ impl GroupServer {
         self.fetches.cancel(node, Subject::All);
         let mutual = self.fetches.cancel(node, Subject::Exchange) || subject == Subject::Exchange;
         let known = self.records.states().map(|it| self.gaps.state_to_compare(cx.now(), it));
-        let known = self.with_receipt(node, known.collect());
+        let kind = if mutual { Kind::Exchange } else { Kind::All };
+        let comparison = self.with_receipt(node, Comparison { kind, known: known.collect() });
 
         let from = cx.me().node;
         self.fetches.on_request(cx.now(), node, vec![subject]);
-        Self::send(cx, node, GroupNews::Compare { from, known, all: true, mutual }.write());
+        Self::send(cx, node, comparison.into_news(from).write());
     }
 
     /// Asks a server for the missing changes of some records, whatever is in flight. `records` must be sorted.
@@ -503,20 +506,15 @@ impl GroupServer {
         let from = cx.me().node;
         let subjects = records.iter().copied().map(Subject::Changes).collect();
         self.fetches.on_request(cx.now(), node, subjects);
-        Self::send(cx, node, GroupNews::Compare { from, known, all: false, mutual: false }.write());
+        Self::send(cx, node, Comparison { kind: Kind::Partial, known }.into_news(from).write());
     }
 
-    /// Lists a server without its heartbeat if its answer must differ from the empty one to a barrier. The answer
-    /// then has at least that heartbeat.
-    pub(super) fn with_receipt(
-        &self,
-        node: NodeId,
-        mut known: Vec<RecordState>,
-    ) -> Vec<RecordState> {
+    /// Demands a receipt if the answer must differ from the empty one to a barrier.
+    pub(super) fn with_receipt(&self, node: NodeId, mut comparison: Comparison) -> Comparison {
         if self.catch_up.is_some() || self.fetches.has_open_barrier(node) {
-            known.iter_mut().filter(|state| state.node == node).for_each(|state| state.beat = 0);
+            comparison.demand_receipt(node);
         }
-        known
+        comparison
     }
 
     /// Forgets the pages in flight to and from a peer whose session has begun or ended.
@@ -531,17 +529,17 @@ impl GroupServer {
         &mut self,
         cx: &mut ActorContext<'_>,
         from: NodeId,
+        kind: Kind,
         known: &[RecordState],
-        all: bool,
-        mutual: bool,
     ) {
+        let all = kind.is_for_all();
         let me = cx.me().node;
         if let Some(own) = known.iter().find(|state| state.node == me) {
             self.on_own_state(cx, own);
         }
 
         // The sender of a barrier asks again only for what is missing.
-        if !all && known.iter().all(|state| state.node == from) {
+        if kind.is_barrier() {
             self.sent_changes.forget(from);
             self.sent_values.forget(from);
         }
@@ -565,7 +563,7 @@ impl GroupServer {
         }
 
         self.send_death_notices(cx, from, known);
-        if mutual && self.records.is_behind(known) {
+        if kind == Kind::Exchange && self.records.is_behind(known) {
             self.request_all(cx, from);
         }
     }

@@ -21,7 +21,8 @@ use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::{GroupNews, GroupServer, RecordPart, RecordState};
+use super::comparison::Comparison;
+use super::{GroupServer, RecordPart};
 use crate::processes::ActorContext;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, NodeId};
@@ -224,13 +225,9 @@ impl GroupServer {
             Release::Unknown if silence >= EMPTY_BARRIER_TIMEOUT => self.records.state(from),
             _ => None,
         };
-        let known = Vec::from_iter(own.map(|own| RecordState { beat: 0, ..own }));
+        let barrier = own.map_or_else(Comparison::barrier, Comparison::echo_barrier);
         self.fetches.on_request(cx.now(), server, vec![]);
-        Self::send(
-            cx,
-            server,
-            GroupNews::Compare { from, known, all: false, mutual: false }.write(),
-        );
+        Self::send(cx, server, barrier.into_news(from).write());
     }
 
     /// Sends the requests that have waited for an answer of this server.

@@ -174,6 +174,7 @@
 mod catch_up;
 mod change_log;
 mod choosing;
+mod comparison;
 mod detection;
 mod detector;
 mod digests;

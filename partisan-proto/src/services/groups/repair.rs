@@ -18,6 +18,7 @@
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+use super::comparison::skipped_record;
 use super::exchange::{Task, next_in_turn};
 use super::fetches::{Answer, Subject};
 use super::messages::{MemberMessage, NodeValues, ValuesRequest};
@@ -124,7 +125,7 @@ impl Gaps {
     pub(super) fn state_to_compare(&self, now: Instant, own: RecordState) -> RecordState {
         let gap = self.by_node.get(&own.node).filter(|gap| gap.wanted.server == own.server);
         let stuck = gap.filter(|gap| gap.is_stuck(now, SKIP_TIMEOUT));
-        stuck.map_or(own, |gap| RecordState { version: gap.wanted.version.max(own.version), ..own })
+        stuck.map_or(own, |gap| skipped_record(own, gap.wanted.version))
     }
 }
 
