@@ -3,12 +3,12 @@
 
 use alloc::vec::Vec;
 
-use super::detector::{self, Context, DETECTION_TIME, Input, Output, suspicion_timeout};
+use super::detector::{self, Context, DETECTION_TIME, Input, Output};
 use super::exchange::Task;
 use super::messages::MemberMessage;
 use super::notice::Notice;
 use super::roster::ISOLATION_TIMEOUT;
-use super::{GroupNews, GroupServer, RecordState};
+use super::{GroupNews, GroupServer, replication};
 use crate::processes::ActorContext;
 use crate::processes::host::report_death;
 use crate::types::log::{Variant, debug};
@@ -23,12 +23,9 @@ impl GroupServer {
         reason: CloseReason,
     ) {
         let had_lanes = self.topology.peers.remove(&node).is_some_and(|at| at <= cx.now());
-        self.forget_pages(node);
         self.roll_call.on_node_down(cx.me().node, node, reason);
         self.on_down_for_digests(cx, node);
-        if let Some(catch_up) = &mut self.catch_up {
-            catch_up.forget(cx, node);
-        }
+        self.replicate(cx, replication::Input::SessionEnded(node));
         if self.topology.is_isolated() && self.roster.is_some() {
             // A peer that has timed out has been gone for a while.
             let has_timed_out = reason == CloseReason::PingTimeout;
@@ -113,15 +110,5 @@ impl GroupServer {
                 self.propagate(cx, left);
             }
         }
-    }
-
-    /// Whether a server has just been declared dead, so that the verdict may still be spreading. Until it
-    /// has, others gossip heartbeats from before the crash, which must not revive the server.
-    pub(super) fn is_dying(&self, cx: &ActorContext<'_>, state: &RecordState) -> bool {
-        let is_recent = |died_at| cx.now().since(died_at) < suspicion_timeout(cx.rtt());
-        // A node that catches up was isolated, and has declared all others dead.
-        self.catch_up.is_none()
-            && !self.topology.is_connected(state.node)
-            && self.records.died_at(state).is_some_and(is_recent)
     }
 }

@@ -14,7 +14,7 @@ use super::detector::{Heartbeat, Input, RECONNECT_DELAY};
 use super::exchange::Task;
 use super::messages::MemberMessage;
 use super::topology::SETTLE_TIME;
-use super::{GroupNews, GroupServer, RecordPart, RecordState};
+use super::{GroupNews, GroupServer, RecordPart, RecordState, replication};
 use crate::interface::{Dissemination, ReachNews};
 use crate::processes::ActorContext;
 use crate::types::{Duration, Instant, NodeId};
@@ -39,6 +39,8 @@ const MIN_INVITATION_INTERVAL: Duration = Duration::from_secs(1);
 /// The state of one server's discovery.
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
+    /// Whether the greeting is scheduled.
+    pub(super) is_greeting_pending: bool,
     /// Whether this server has sent a search and has not been invited yet.
     is_searching: bool,
     /// When this server last accepted an invitation.
@@ -74,11 +76,7 @@ impl GroupServer {
             self.begin_greeting(cx);
         }
 
-        if let Some(catch_up) = &mut self.catch_up {
-            catch_up.on_node_up(cx.now(), node);
-        }
-
-        self.forget_pages(node);
+        self.replicate(cx, replication::Input::SessionBegan(node));
         self.refresh_heartbeats(cx);
         self.topology.peers.insert(node, cx.now() + cx.rtt().scale(SETTLE_TIME));
         self.probes.on_heard(node);
@@ -88,7 +86,7 @@ impl GroupServer {
 
         match self.records.state(node) {
             // The scheduled greeting will reach this peer too.
-            _ if self.is_scheduled(Task::Greet) => {}
+            _ if self.discovery.is_greeting_pending => {}
             Some(_) => self.schedule(cx, SETTLE_TIME, Task::Heartbeat(Heartbeat::ToPeer(node))),
             None => {
                 self.schedule(cx, cx.rtt().overlay(GREETING_TIMEOUT), Task::InviteUnknown(node))
@@ -98,14 +96,18 @@ impl GroupServer {
 
     /// Schedules the greeting, and begins to catch up.
     pub(super) fn begin_greeting(&mut self, cx: &mut ActorContext<'_>) {
+        self.schedule_greeting(cx);
+        self.replicate(cx, replication::Input::CatchUp);
+    }
+
+    fn schedule_greeting(&mut self, cx: &mut ActorContext<'_>) {
+        self.discovery.is_greeting_pending = true;
         self.schedule(cx, GREET_DELAY, Task::Greet);
-        if self.catch_up.is_none() {
-            self.begin_catch_up(cx);
-        }
     }
 
     /// Broadcasts the greeting, and also a search if the record of any peer is still unknown.
     pub(super) fn greet(&mut self, cx: &mut ActorContext<'_>) {
+        self.discovery.is_greeting_pending = false;
         self.rewind_broadcasts(cx.me().node);
         self.broadcast_heartbeat(cx, Dissemination::Usual);
         self.discovery.is_searching = self.connected_servers().count() < self.topology.peers.len();
@@ -168,7 +170,8 @@ impl GroupServer {
         responders: usize,
     ) {
         // Check again, because a closer successor may have appeared during the delay.
-        if self.is_responder(cx.me().node, node, responders) && !self.is_scheduled(Task::Greet) {
+        if self.is_responder(cx.me().node, node, responders) && !self.discovery.is_greeting_pending
+        {
             self.invite(cx, node);
             if !self.topology.is_connected(node) {
                 self.schedule(cx, RECONNECT_DELAY, Task::Heartbeat(Heartbeat::ToAnyNeighbor));
@@ -235,16 +238,16 @@ impl GroupServer {
             .is_none_or(|accepted_at| now.since(accepted_at) >= MIN_INVITATION_INTERVAL);
         if is_solicited || has_interval_passed {
             self.discovery.accepted_at = Some(now);
-            self.request_all(cx, from);
+            self.replicate(cx, replication::Input::RequestAll(from));
             // An unsolicited invitation means that the peer lacks this node's record. The nodes
             // behind it may lack it too, so greet them all.
             if !is_solicited && self.topology.is_connected(from) {
-                self.schedule(cx, GREET_DELAY, Task::Greet);
+                self.schedule_greeting(cx);
             }
         }
         // A peer invites only once, and cannot know whether it was heard. A heartbeat makes it fetch
         // this node's record, which it would otherwise lack until the next anti-entropy round.
-        if self.topology.is_connected(from) && !self.is_scheduled(Task::Greet) {
+        if self.topology.is_connected(from) && !self.discovery.is_greeting_pending {
             self.send_heartbeat(cx, from);
         }
 

@@ -7,8 +7,8 @@
 use alloc::vec::Vec;
 use core::mem;
 
-use super::catch_up::catch_up_timeout;
 use super::exchange::Task;
+use super::replication::catch_up_timeout;
 use super::{GroupCall, GroupReply, GroupServer, MAX_WAITING, MemberReply, MemberRequest};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
@@ -39,9 +39,9 @@ impl FirstReads {
 impl GroupServer {
     /// Whether reads have to wait for the first synchronization.
     pub(in crate::services) fn is_fetching(&self) -> bool {
-        let awaits_records =
-            || self.catch_up.as_ref().is_some_and(|it| it.may_learn(self.topology.is_partial));
-        !self.first_reads.is_over && (awaits_records() || self.lacks_values())
+        let lacks_values = || self.replication.lacks_values(&self.records, &self.values);
+        !self.first_reads.is_over
+            && (self.replication.awaits_records(&self.topology) || lacks_values())
     }
 
     /// Whether the signal of the node's first session is still in the server's mailbox. A driver that
@@ -55,7 +55,7 @@ impl GroupServer {
     /// Starts the timeout of the first synchronization, when the first session begins.
     pub(super) fn begin_fetching(&mut self, cx: &mut ActorContext<'_>) {
         if !mem::replace(&mut self.first_reads.has_had_peer, true) {
-            self.schedule(cx, catch_up_timeout(cx), Task::EndFetching);
+            self.schedule(cx, catch_up_timeout(cx.rtt()), Task::EndFetching);
         }
     }
 
@@ -71,7 +71,8 @@ impl GroupServer {
         if self.is_fetching() {
             return;
         }
-        self.first_reads.is_over |= self.first_reads.has_had_peer && self.catch_up.is_none();
+        self.first_reads.is_over |=
+            self.first_reads.has_had_peer && !self.replication.is_catching_up();
         for read in mem::take(&mut self.first_reads.waiting) {
             match read {
                 Read::Group(call, caller) => {

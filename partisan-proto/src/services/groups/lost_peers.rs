@@ -6,8 +6,8 @@
 
 use alloc::vec::Vec;
 
-use super::GroupServer;
 use super::exchange::next_in_turn;
+use super::{GroupServer, replication};
 use crate::processes::ActorContext;
 use crate::types::NodeId;
 use crate::types::ordered::OrderedMap;
@@ -59,16 +59,13 @@ impl GroupServer {
     /// after an isolation, so that cluster names wait until it has caught up.
     pub(super) fn expire_records(&mut self, cx: &mut ActorContext<'_>) {
         let neighbors = Vec::from_iter(self.connected_servers());
-        let needed = self.transfers.needed_tombstones(cx.now());
+        let needed = self.replication.needed_tombstones(cx.now());
         let left = self.records.expire(cx.now(), cx.me().node, &needed);
         self.propagate(cx, left);
 
         if !neighbors.is_empty() && self.connected_servers().next().is_none() {
             self.begin_greeting(cx);
-            if let Some(catch_up) = &mut self.catch_up {
-                self.topology.peers.keys().for_each(|node| catch_up.on_node_up(cx.now(), *node));
-            }
-            return;
+            return self.replicate(cx, replication::Input::PeersExpired);
         }
 
         // After a stall of the whole cluster, some neighbors may just have been heard before the others.

@@ -171,7 +171,6 @@
 //! If the directory changes several times a second, a client's hash of it seldom matches its
 //! server's. The client then compares the whole directory with both servers every 10 s.
 
-mod catch_up;
 mod change_log;
 mod choosing;
 mod comparison;
@@ -183,7 +182,6 @@ mod discovery;
 mod draws;
 mod exchange;
 mod fanout;
-mod fetches;
 mod first_reads;
 mod followers;
 mod lost_peers;
@@ -193,27 +191,26 @@ mod notice;
 mod probes;
 mod reading;
 mod records;
-mod repair;
+mod replicating;
+mod replication;
 mod roll_call;
 mod roster;
 mod sending;
-mod sent_pages;
 mod server;
 #[cfg(test)]
 mod tests;
 mod topology;
-mod transfers;
 mod unreachable;
 mod values;
 mod watchers;
 
-pub use catch_up::{MAX_WAITING, NAME_PATIENCE};
 pub(super) use choosing::{Choice, Policy};
 pub use members::{
     MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
     MemberRequest, Value, ValueError,
 };
 pub(super) use messages::meaning;
+pub use replication::NAME_PATIENCE;
 pub(super) use roster::RosterCall;
 pub use roster::{RosterEntry, RosterEvent};
 pub use sending::{MAX_COURIERS, SendOutcome};
@@ -250,6 +247,8 @@ const CLUSTER_NAMES: Namespace = Namespace::reserving(messages::is_announcement)
 /// The maximum number of group memberships and cluster names on one node, in total. The same limit
 /// applies separately to watches.
 pub const MAX_JOINED: usize = 1 << 20;
+/// The maximum number of requests that wait. Further ones get [`GroupReply::Full`].
+pub const MAX_WAITING: usize = 1 << 16;
 
 /// A request to the group server of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 
 use super::exchange::Task;
-use super::{GroupServer, MAX_WAITING, MemberReply, MemberRequest, RecordState};
+use super::{GroupServer, MAX_WAITING, MemberReply, MemberRequest, RecordState, replication};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
 use crate::types::ordered::OrderedMap;
@@ -92,7 +92,7 @@ impl GroupServer {
         let needs_probe = |node: &NodeId| self.probe_of(*node) == Some(Probe::NotSent);
         for node in self.sizes.nodes(&group).filter(needs_probe).collect::<Vec<_>>() {
             self.probes.suspected.entry(node).and_modify(|(_, probe)| *probe = Probe::InFlight);
-            self.send_request(cx, node, &[node]);
+            self.replicate(cx, replication::Input::Probe(node));
             self.schedule(cx, cx.rtt().overlay(PROBE_TIMEOUT), Task::ProbeTimeout(node));
         }
 

@@ -10,14 +10,12 @@ use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::catch_up::CatchUp;
 use super::choosing::WaitingChoices;
 use super::detector::{Detector, Input};
 use super::digests::Digests;
 use super::directory::{Enlisted, read_enlistment};
 use super::discovery::Discovery;
 use super::exchange::{BATCH_DELAY, COMPARE_INTERVAL, Task};
-use super::fetches::Fetches;
 use super::first_reads::{FirstReads, Read};
 use super::followers::Followers;
 use super::lost_peers::LostPeers;
@@ -27,21 +25,19 @@ use super::messages::{
 use super::notice::Notice;
 use super::probes::Probes;
 use super::reading::Sizes;
-use super::records::{Change, MAX_CHANGES, Records};
-use super::repair::Gaps;
+use super::records::{Change, Records};
+use super::replication::{self, Replication, Request};
 use super::roll_call::{self, RollCall};
 use super::roster::{ROSTER_GROUP, Roster};
 use super::sending::{Forwarders, offer_to_all};
-use super::sent_pages::SentPages;
 use super::topology::Topology;
-use super::transfers::Transfers;
 use super::unreachable::Unreachable;
 use super::values::{Member, Values};
 use super::watchers::Watchers;
 use super::{
     GROUP_HANDLER, GROUP_NAMES, GROUP_SERVER, GroupCall, GroupNews, GroupReply, MAX_JOINED,
-    MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, NEWS_HANDLER, Place,
-    RecordState, ServerRun, Value,
+    MAX_WAITING, MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, NEWS_HANDLER,
+    Place, RecordState, ServerRun, Value,
 };
 use crate::interface::{Dissemination, NodeFilter, Signal};
 use crate::processes::behaviour::{
@@ -84,19 +80,15 @@ pub struct GroupServer {
     pub(super) timers: OrderedMap<u64, Task>,
     /// The node of the last comparison.
     pub(super) compared: Option<NodeId>,
-    /// `Some` during the initial synchronization with the peers.
-    pub(super) catch_up: Option<CatchUp>,
+    pub(super) replication: Replication,
+    /// The requests about cluster names that wait for the catch-up.
+    pub(super) waiting_names: Vec<(GroupCall, Caller<GroupReply>)>,
     pub(super) probes: Probes,
     pub(super) unreachable: Unreachable,
     pub(super) discovery: Discovery,
     pub(super) digests: Digests,
     pub(super) detector: Detector,
     pub(super) roll_call: RollCall,
-    pub(super) gaps: Gaps,
-    pub(super) fetches: Fetches,
-    pub(super) transfers: Transfers,
-    pub(super) sent_changes: SentPages,
-    pub(super) sent_values: SentPages,
     pub(super) lost_peers: LostPeers,
     pub(super) first_reads: FirstReads,
     pub(super) waiting_choices: WaitingChoices,
@@ -260,14 +252,26 @@ impl GroupServer {
     ) {
         let me = cx.me();
         match news {
-            MemberMessage::AskValues(asked) => self.on_ask_own_values(cx, from, asked),
+            MemberMessage::AskValues(asked) => {
+                self.replicate(cx, replication::Input::Request(from, Request::OwnValues(asked)));
+            }
+            MemberMessage::AskValuesOf(owners) => {
+                self.replicate(cx, replication::Input::Request(from, Request::Values(owners)));
+            }
+            MemberMessage::AskDeparted => {
+                self.replicate(cx, replication::Input::Request(from, Request::Departed));
+            }
             MemberMessage::Values { asked, last, values } => {
                 let values = values.into_iter().map(|value| (0, value)).collect();
-                self.on_values(cx, from, vec![NodeValues { node: from, asked, last, values }]);
+                let values = vec![NodeValues { node: from, asked, last, values }];
+                self.replicate(cx, replication::Input::Values(from, values));
             }
-            MemberMessage::AskValuesOf(requests) => self.on_ask_values(cx, from, requests),
-            MemberMessage::ValuesOf(values) => self.on_values(cx, from, values),
-            MemberMessage::NewValues(values) => self.on_new_values(cx.now(), values),
+            MemberMessage::ValuesOf(values) => {
+                self.replicate(cx, replication::Input::Values(from, values))
+            }
+            MemberMessage::NewValues(values) => {
+                self.replicate(cx, replication::Input::NewValues(values))
+            }
 
             MemberMessage::Heartbeats { roster, numbers, is_answer } => {
                 self.on_heartbeats(cx, from, is_answer, roster, numbers);
@@ -281,14 +285,6 @@ impl GroupServer {
                     self.roll_call.join(ticks_left, self.nodes_to_call(cx));
                 }
                 self.roll_call.on_names(from, names);
-            }
-            MemberMessage::AskDeparted => {
-                // A server that is catching up may still have to revise its own verdicts.
-                let with_unconfirmed = self.catch_up.is_none();
-                let departed = self.records.recently_departed(cx.now(), with_unconfirmed);
-                for states in departed.chunks(MAX_CHANGES) {
-                    Self::send(cx, from, MemberMessage::Departed(states.to_vec()).write());
-                }
             }
             MemberMessage::Departed(states) => self.on_departed(cx, states),
 
@@ -555,7 +551,7 @@ impl GroupServer {
 
     /// Runs after each input, and resumes whatever that input may have unblocked.
     fn after_input(&mut self, cx: &mut ActorContext<'_>) {
-        self.end_catch_up(cx);
+        self.replicate(cx, replication::Input::Idle);
         self.resume_reads(cx);
         self.resume_senders(cx);
         self.enlisted.flush(cx);
@@ -594,7 +590,7 @@ impl GenServer for GroupServer {
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
         cx.await_members(None);
 
-        self.begin_catch_up(cx);
+        self.replicate(cx, replication::Input::CatchUp);
         self.schedule(cx, COMPARE_INTERVAL, Task::Compare);
         Init::Run(Next::Wait)
     }
@@ -611,19 +607,22 @@ impl GenServer for GroupServer {
             return CallResult::later();
         }
 
-        let must_wait = match &call {
-            // During the catch-up, a name that looks free may have a holder on another node.
-            GroupCall::Register(name, _) | GroupCall::Whereis(name) => {
-                self.catch_up.is_some()
-                    && self.records.at(&Place::Name(name.clone())).next().is_none()
+        let must_wait = self.replication.is_catching_up()
+            && match &call {
+                // During the catch-up, a name that looks free may have a holder on another node.
+                GroupCall::Register(name, _) | GroupCall::Whereis(name) => {
+                    self.records.at(&Place::Name(name.clone())).next().is_none()
+                }
+                // An unregistration must not overtake a deferred registration of the same name.
+                GroupCall::Unregister(..) => true,
+                _ => false,
+            };
+        if must_wait {
+            if self.waiting_names.len() >= MAX_WAITING {
+                return CallResult::reply(GroupReply::Full);
             }
-            // An unregistration must not overtake a deferred registration of the same name.
-            GroupCall::Unregister(..) => true,
-            _ => false,
-        };
-        if must_wait && let Some(catch_up) = &mut self.catch_up {
-            let is_kept = catch_up.keep(call, caller);
-            return if is_kept { CallResult::later() } else { CallResult::reply(GroupReply::Full) };
+            self.waiting_names.push((call, caller));
+            return CallResult::later();
         }
 
         let reply = self.serve(cx, call);
@@ -663,7 +662,8 @@ impl GenServer for GroupServer {
             }
         }
         overview.groups = Some(groups);
-        overview.warnings.extend(self.lag_report().map(|report| report.to_string()));
+        let lag = self.replication.lag_report(&self.topology);
+        overview.warnings.extend(lag.map(|report| report.to_string()));
     }
 
     /// Declares this node dead, so that the others remove its members without waiting for a
@@ -688,10 +688,7 @@ impl GenServer for GroupServer {
                 }
             }
             Info::Signal(Signal::Down { number, target, .. }) => {
-                if let Some(catch_up) = &mut self.catch_up {
-                    catch_up.on_down(target.node(), number);
-                    self.fetches.forget(target.node());
-                }
+                self.replicate(cx, replication::Input::Down(target.node(), number));
                 self.lost_peers.on_down(target.node(), number);
                 self.on_process_end(cx, number);
                 if let Some((group, forwarder)) = self.forwarders.on_down(number) {
@@ -699,9 +696,7 @@ impl GenServer for GroupServer {
                 }
             }
             Info::Signal(Signal::Members { version, members, .. }) => {
-                if let Some(catch_up) = &mut self.catch_up {
-                    catch_up.on_members(members.len());
-                }
+                self.replicate(cx, replication::Input::Members(members.len()));
                 self.topology.members = members;
                 self.on_members_for_roster(cx);
                 cx.await_members(Some(version));

@@ -7,7 +7,7 @@
 //!    version of that change becomes the value's sequence number.
 //! 2. The owner broadcasts the value.
 //! 3. A server whose replica of the marker is ahead of the values that it has received requests the
-//!    missing ones: see [`repair`](super::repair).
+//!    missing ones: see [`replication`](super::replication).
 //!
 //! A value is only ever removed together with its member, so a late message cannot bring it back.
 //!

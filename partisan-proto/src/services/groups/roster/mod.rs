@@ -28,10 +28,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use self::list::{Departure, List, Listed};
-use super::catch_up::catch_up_timeout;
 use super::detector::suspicion_timeout;
 use super::exchange::{BATCH_DELAY, Task};
 use super::records::{Change, DEPARTED_TTL, MAX_RECORDS, Records, is_no_fresher};
+use super::replication::catch_up_timeout;
 use super::values::Values;
 use super::{GroupServer, MAX_WAITING, Place, RecordState};
 use crate::interface::Server;
@@ -377,7 +377,7 @@ impl GroupServer {
     pub(super) fn flush_roster(&mut self, cx: &mut ActorContext<'_>) {
         let Some(roster) = &mut self.roster else { return };
         let me = cx.me();
-        let awaits_departed = self.catch_up.as_ref().is_some_and(|it| !it.has_compared());
+        let awaits_departed = self.replication.awaits_first_comparison();
 
         roster.update_list(me.node, &self.records, &self.values, awaits_departed);
 
@@ -404,7 +404,7 @@ impl GroupServer {
         let is_alone = self.topology.is_isolated();
         let lacks_own_entry = roster.list.get(cx.me().node).is_none();
         if lacks_own_entry || (roster.is_seeking && is_alone) || self.is_fetching() {
-            return self.schedule(cx, catch_up_timeout(cx), Task::EndRosterWait);
+            return self.schedule(cx, catch_up_timeout(cx.rtt()), Task::EndRosterWait);
         }
 
         self.end_roster_wait(cx);

@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 
 use super::notice::Notice;
 use super::records::{Change, MAX_CHANGES, Outcome, Records};
-use super::transfers::Transfers;
+use super::replication::Transfers;
 use super::*;
 use crate::interface::ProcessAct;
 use crate::processes::behaviour::{ServerProcess, ServerRef};

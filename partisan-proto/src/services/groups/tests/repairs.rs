@@ -2,10 +2,10 @@
 
 use super::snapshots::{OWNER, SECOND, read_news};
 use super::*;
-use crate::services::groups::fetches::MIN_PAGE_TIMEOUT;
 use crate::services::groups::messages::{
     MemberMessage, NodeValues, ValuesRequest, gossip_name, values_name,
 };
+use crate::services::groups::replication::MIN_PAGE_TIMEOUT;
 
 const SECOND_OWNER: NodeId = NodeId::from_u64(6);
 const NEIGHBORS: [u64; 2] = [8, 9];

@@ -1,7 +1,7 @@
 //! The requests for changes and values whose answers may still be queued on a slow link.
 //!
 //! An answer can be a page of 60 kB, and a copy behind its own original only doubles the backlog. So
-//! the timers of the [catch-up](super::catch_up) and of [repairs](super::repair) repeat a request only
+//! the timers of the [catch-up](super::catch_up) and of [repairs](super::gaps) repeat a request only
 //! if its answer is known to be missing:
 //!
 //! - While a server has not answered, it gets a *barrier* in place of a request for the same data. That is a
@@ -18,25 +18,21 @@
 //! can cost a further barrier, but repeats no data.
 
 use alloc::collections::VecDeque;
-use alloc::vec;
 use alloc::vec::Vec;
 
-use super::comparison::Comparison;
-use super::{GroupServer, RecordPart};
-use crate::processes::ActorContext;
+use crate::services::groups::RecordPart;
+use crate::services::groups::records::Records;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, NodeId};
 
 /// The bounds of the time after which a page is overdue. Between them, it is three times what the last
 /// answer took.
-pub(super) const MIN_PAGE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(in crate::services::groups) const MIN_PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The bounds of the interval between barriers. Between them, it is a quarter of the time that the
 /// server has been silent.
 const MIN_BARRIER_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_BARRIER_INTERVAL: Duration = Duration::from_secs(2);
-/// After this long without an answer, a server of an unknown release may be one that ignores empty barriers.
-const EMPTY_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first backoff for a server before 0.1.3.
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
 /// It is shorter than the interval of the periodic comparisons, because they carry heartbeats.
@@ -47,7 +43,7 @@ const REQUEST_TTL: Duration = Duration::from_secs(60);
 /// The unanswered requests of this server.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
-    by_server: OrderedMap<NodeId, Responder>,
+    by_server: OrderedMap<NodeId, Asked>,
     /// The source of each long record or list of values, and when its page is overdue.
     sources: OrderedMap<Subject, (NodeId, Instant)>,
 }
@@ -78,8 +74,8 @@ impl Fetches {
 
     /// Records a request. `subjects` must be sorted.
     pub(super) fn on_request(&mut self, now: Instant, server: NodeId, subjects: Vec<Subject>) {
-        let responder = self.by_server.entry(server).or_default();
-        responder.requests.push_back(Request { subjects, sent_at: now });
+        let asked = self.by_server.entry(server).or_default();
+        asked.requests.push_back(OpenRequest { subjects, sent_at: now });
     }
 
     /// Makes a server the source of some data, until it answers or its page is overdue.
@@ -106,7 +102,9 @@ impl Fetches {
 
     /// Whether an empty answer from this server could be the answer to a barrier.
     pub(super) fn has_open_barrier(&self, server: NodeId) -> bool {
-        self.by_server.get(&server).is_some_and(|it| it.requests.iter().any(Request::is_barrier))
+        self.by_server
+            .get(&server)
+            .is_some_and(|it| it.requests.iter().any(OpenRequest::is_barrier))
     }
 
     /// Keeps a request until the server has answered the earlier ones for the same data.
@@ -122,15 +120,15 @@ impl Fetches {
     /// Takes the deferred requests that no longer have to wait, in ascending order. If a comparison of all records
     /// is among them, those for changes stay, because it may bring these.
     pub(super) fn take_resumed(&mut self, server: NodeId) -> Vec<Subject> {
-        let Some(responder) = self.by_server.get_mut(&server) else { return Vec::new() };
+        let Some(asked) = self.by_server.get_mut(&server) else { return Vec::new() };
         let mut resumed = Vec::new();
-        for subject in responder.deferred.iter().copied() {
+        for subject in asked.deferred.iter().copied() {
             let is_covered = resumed.first().is_some_and(|first: &Subject| first.overlaps(subject));
-            if !is_covered && !responder.is_answering(subject) {
+            if !is_covered && !asked.is_answering(subject) {
                 resumed.push(subject);
             }
         }
-        resumed.iter().for_each(|subject| _ = responder.deferred.remove(subject));
+        resumed.iter().for_each(|subject| _ = asked.deferred.remove(subject));
         resumed
     }
 
@@ -142,24 +140,24 @@ impl Fetches {
         release: Release,
         answer: Answer,
     ) -> Option<Instant> {
-        let responder = self.by_server.get_mut(&server)?;
+        let asked = self.by_server.get_mut(&server)?;
         // A request that only seemed lost has been answered twice, and the next one is still in flight.
         if answer == Answer::Duplicate && release == Release::Early {
             return None;
         }
 
-        let position = responder.requests.iter().position(|request| request.fits(answer))?;
-        let request = responder.requests.drain(..=position).next_back()?;
+        let position = asked.requests.iter().position(|request| request.fits(answer))?;
+        let request = asked.requests.drain(..=position).next_back()?;
         if !matches!(answer, Answer::Empty | Answer::NoValues(_)) {
             // The server has written this answer after whatever prompted the deferred request.
             if matches!(request.subjects[..], [Subject::Exchange | Subject::All]) {
-                responder.deferred.remove(&Subject::All);
+                asked.deferred.remove(&Subject::All);
             }
-            responder.answer_time = now.since(request.sent_at) + responder.waited;
-            responder.waited = Duration::ZERO;
+            asked.answer_time = now.since(request.sent_at) + asked.waited;
+            asked.waited = Duration::ZERO;
         }
 
-        self.sources.retain(|it, (source, _)| *source != server || responder.is_answering(*it));
+        self.sources.retain(|it, (source, _)| *source != server || asked.is_answering(*it));
         Some(request.sent_at)
     }
 
@@ -172,83 +170,30 @@ impl Fetches {
 
     /// Forgets the servers that owe no answer, or have owed one for [`REQUEST_TTL`].
     pub(super) fn expire(&mut self, now: Instant) {
-        let is_recent = |request: &Request| now.since(request.sent_at) < REQUEST_TTL;
-        self.by_server.retain(|_, responder| responder.requests.front().is_some_and(is_recent));
+        let is_recent = |request: &OpenRequest| now.since(request.sent_at) < REQUEST_TTL;
+        self.by_server.retain(|_, asked| asked.requests.front().is_some_and(is_recent));
         self.sources.retain(|_, (source, _)| self.by_server.contains_key(source));
     }
 
     /// Takes the requests to a server before 0.1.3 for lost if their backoff has passed.
-    fn give_up_if_due(&mut self, now: Instant, server: NodeId) {
-        let Some(responder) = self.by_server.get_mut(&server) else { return };
-        let Some(age) = responder.age(now) else { return };
-        if age >= responder.backoff() {
-            responder.waited = (responder.waited + age).min(MAX_BACKOFF);
-            responder.requests.clear();
+    pub(super) fn give_up_if_due(&mut self, now: Instant, server: NodeId) {
+        let Some(asked) = self.by_server.get_mut(&server) else { return };
+        let Some(age) = asked.age(now) else { return };
+        if age >= asked.backoff() {
+            asked.waited = (asked.waited + age).min(MAX_BACKOFF);
+            asked.requests.clear();
             self.sources.retain(|_, (source, _)| *source != server);
         }
     }
 
     /// For how long a server has owed an answer, if it needs a barrier: none follows its last request, or that
     /// barrier may have been lost.
-    fn silence_without_barrier(&self, now: Instant, server: NodeId) -> Option<Duration> {
-        let responder = self.by_server.get(&server)?;
-        let age = responder.age(now)?;
+    pub(super) fn silence_without_barrier(&self, now: Instant, server: NodeId) -> Option<Duration> {
+        let asked = self.by_server.get(&server)?;
+        let age = asked.age(now)?;
         let interval = (age / 4).clamp(MIN_BARRIER_INTERVAL, MAX_BARRIER_INTERVAL);
-        let last = responder.requests.back()?;
+        let last = asked.requests.back()?;
         (!last.is_barrier() || now.since(last.sent_at) >= interval).then_some(age)
-    }
-}
-
-impl GroupServer {
-    /// Like [`Fetches::busy_server`], and sends that server a barrier.
-    pub(super) fn check_busy(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        server: NodeId,
-        subject: Subject,
-    ) -> Option<NodeId> {
-        let now = cx.now();
-        if self.release_of(server) == Release::Early {
-            self.fetches.give_up_if_due(now, server);
-        }
-        let busy = self.fetches.busy_server(now, server, subject)?;
-        if let Some(silence) = self.fetches.silence_without_barrier(now, busy) {
-            self.send_barrier(cx, busy, silence);
-        }
-        Some(busy)
-    }
-
-    fn send_barrier(&mut self, cx: &mut ActorContext<'_>, server: NodeId, silence: Duration) {
-        let from = cx.me().node;
-        let own = match self.release_of(server) {
-            Release::Early => return,
-            Release::Unknown if silence >= EMPTY_BARRIER_TIMEOUT => self.records.state(from),
-            _ => None,
-        };
-        let barrier = own.map_or_else(Comparison::barrier, Comparison::echo_barrier);
-        self.fetches.on_request(cx.now(), server, vec![]);
-        Self::send(cx, server, barrier.into_news(from).write());
-    }
-
-    /// Sends the requests that have waited for an answer of this server.
-    pub(super) fn resume_requests(&mut self, cx: &mut ActorContext<'_>, server: NodeId) {
-        let mut subjects = self.fetches.take_resumed(server);
-        match subjects.first() {
-            Some(Subject::Exchange) => self.exchange_all(cx, server),
-            Some(Subject::All) => self.request_all(cx, server),
-            _ => {}
-        }
-        subjects.retain(|subject| self.is_missing(*subject));
-        self.request_missing(cx, server, subjects);
-    }
-
-    pub(super) fn release_of(&self, server: NodeId) -> Release {
-        match self.records.state(server) {
-            _ if self.records.can_gossip(server) => Release::Recent,
-            // The announcement would have been the first change.
-            Some(state) if state.version > 0 => Release::Early,
-            _ => Release::Unknown,
-        }
     }
 }
 
@@ -313,11 +258,22 @@ pub(super) enum Release {
     Unknown,
 }
 
+impl Release {
+    pub(super) fn of(records: &Records, server: NodeId) -> Self {
+        match records.state(server) {
+            _ if records.can_gossip(server) => Self::Recent,
+            // The announcement would have been the first change.
+            Some(state) if state.version > 0 => Self::Early,
+            _ => Self::Unknown,
+        }
+    }
+}
+
 /// A server that has been asked.
 #[derive(Debug, Default)]
-struct Responder {
+struct Asked {
     /// The unanswered requests and barriers, oldest first.
-    requests: VecDeque<Request>,
+    requests: VecDeque<OpenRequest>,
     deferred: OrderedSet<Subject>,
     /// How long the last answer took that was not empty.
     answer_time: Duration,
@@ -325,7 +281,7 @@ struct Responder {
     waited: Duration,
 }
 
-impl Responder {
+impl Asked {
     fn is_answering(&self, subject: Subject) -> bool {
         self.requests.iter().any(|request| request.covers(subject))
     }
@@ -342,13 +298,13 @@ impl Responder {
 }
 
 #[derive(Debug)]
-struct Request {
+struct OpenRequest {
     /// Either all or none of them are about values. They are sorted, and a barrier has none.
     subjects: Vec<Subject>,
     sent_at: Instant,
 }
 
-impl Request {
+impl OpenRequest {
     const fn is_barrier(&self) -> bool {
         self.subjects.is_empty()
     }
@@ -369,6 +325,8 @@ impl Request {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+
     use super::*;
 
     #[test]

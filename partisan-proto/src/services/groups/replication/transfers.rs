@@ -18,8 +18,10 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::records::{MAX_CHANGES, MAX_RECORDS, Record, Records, TOMBSTONE_TTL, is_newer};
-use super::{RecordPart, RecordState, ServerRun};
+use crate::services::groups::records::{
+    MAX_CHANGES, MAX_RECORDS, Record, Records, TOMBSTONE_TTL, is_newer,
+};
+use crate::services::groups::{RecordPart, RecordState, ServerRun};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, NodeId};
 
@@ -32,7 +34,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The snapshots that this server sends, by requester and owner.
 #[derive(Debug, Default)]
-pub(super) struct Transfers(OrderedMap<(NodeId, NodeId), Transfer>);
+pub(in crate::services::groups) struct Transfers(OrderedMap<(NodeId, NodeId), Transfer>);
 
 #[derive(Clone, Copy, Debug)]
 struct Transfer {
@@ -61,7 +63,7 @@ enum Stage {
 impl Transfers {
     /// The changes that a requester lacks, and whether more remain than fit into one message. `known` must be sorted
     /// by node. Of the records that are not in it, `is_offered` selects some.
-    pub(super) fn answer(
+    pub(in crate::services::groups) fn answer(
         &mut self,
         now: Instant,
         records: &Records,
@@ -93,7 +95,10 @@ impl Transfers {
     }
 
     /// For each record that is being sent, the version after which its snapshots need the tombstones.
-    pub(super) fn needed_tombstones(&self, now: Instant) -> OrderedMap<NodeId, u64> {
+    pub(in crate::services::groups) fn needed_tombstones(
+        &self,
+        now: Instant,
+    ) -> OrderedMap<NodeId, u64> {
         let mut needed = OrderedMap::new();
         for ((_, owner), transfer) in self.0.iter() {
             if let Stage::Sending { first_version, after, .. } = transfer.stage

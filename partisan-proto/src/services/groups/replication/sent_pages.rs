@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use super::records::MAX_RECORDS;
+use crate::services::groups::records::MAX_RECORDS;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, NodeId};
 

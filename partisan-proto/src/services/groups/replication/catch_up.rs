@@ -13,15 +13,13 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::comparison::{Comparison, Kind, unknown_record};
-use super::discovery::MAX_RESPONDERS;
-use super::exchange::Task;
 use super::fetches::{MIN_PAGE_TIMEOUT, Subject};
-use super::messages::MemberMessage;
-use super::{GroupCall, GroupReply, GroupServer};
-use crate::processes::ActorContext;
-use crate::processes::behaviour::Caller;
+use super::requests::Admission;
+use super::{Context, Output, Replication, Request, Route, Timer};
+use crate::services::groups::comparison::{Comparison, Kind, unknown_record};
+use crate::services::groups::discovery::MAX_RESPONDERS;
 use crate::types::ordered::OrderedMap;
+use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant, NodeId};
 
 /// How long a new server waits for unresponsive peers before it serves cluster names anyway, as it
@@ -41,10 +39,8 @@ const TICK: Duration = Duration::from_millis(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// For how long after a page the broadcasts that arrive can explain why the next one has not.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(60);
-/// The maximum number of requests that wait. Further ones get [`GroupReply::Full`].
-pub const MAX_WAITING: usize = 1 << 16;
 
-/// The peers that a server has not compared with, and the requests that wait for that.
+/// The peers that a server has not compared with, and the timeout of the wait for them.
 #[derive(Debug)]
 pub(super) struct CatchUp {
     /// When the timeout began. The first session restarts it, and so does each new page.
@@ -64,19 +60,26 @@ pub(super) struct CatchUp {
     /// False until the first timer fires. That timer queues behind the signals about the initial
     /// peers and members, so before it an empty `awaited` means nothing.
     has_begun: bool,
-    waiting: Vec<(GroupCall, Caller<GroupReply>)>,
 }
 
 /// A peer that has not answered.
 #[derive(Debug)]
 struct Peer {
-    /// When the next request is due. `None` if the peer runs no server.
-    due: Option<Instant>,
-    is_asked: bool,
+    stage: Stage,
     /// If true, the peer is asked for all records. If false, only for its own.
     is_full_request: bool,
     /// The monitor that detects a peer without a server. It is set with the first relayed request.
     monitor: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// It has been a peer since this time, and has not been asked.
+    New(Instant),
+    /// The next request is due at this time.
+    Asked(Instant),
+    /// It runs no group server.
+    NoServer,
 }
 
 /// A request that is due.
@@ -84,8 +87,7 @@ struct Peer {
 struct Poll {
     node: NodeId,
     is_full: bool,
-    /// Whether it waits for the lane, and is not relayed.
-    is_direct: bool,
+    route: Route,
     is_repeat: bool,
 }
 
@@ -101,7 +103,6 @@ impl CatchUp {
             has_had_peer: false,
             has_compared: false,
             has_begun: false,
-            waiting: Vec::new(),
         }
     }
 
@@ -112,36 +113,40 @@ impl CatchUp {
     }
 
     /// Adds a peer, which gets its first request at the next tick.
-    pub(super) fn on_node_up(&mut self, now: Instant, node: NodeId) {
+    pub(super) fn await_peer(&mut self, now: Instant, node: NodeId) {
         if !self.has_had_peer {
             self.since = now;
         }
         self.expects_peer = true;
         self.has_had_peer = true;
-        let peer = Peer { due: Some(now), is_asked: false, is_full_request: false, monitor: None };
+        let peer = Peer { stage: Stage::New(now), is_full_request: false, monitor: None };
         self.awaited.insert(node, peer);
     }
 
     /// Stops waiting for a peer whose session has ended.
-    pub(super) fn forget(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+    pub(super) fn forget(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.full_requests -=
             usize::from(self.remove(cx, node).is_some_and(|peer| peer.is_full_request));
     }
 
-    fn remove(&mut self, cx: &mut ActorContext<'_>, node: NodeId) -> Option<Peer> {
+    fn remove(&mut self, cx: &mut Context<'_>, node: NodeId) -> Option<Peer> {
         self.on_no_page(node);
         let peer = self.awaited.remove(&node)?;
-        peer.monitor.into_iter().for_each(|monitor| cx.demonitor(monitor));
+        cx.outputs.extend(peer.monitor.map(Output::Demonitor));
         Some(peer)
+    }
+
+    pub(super) fn on_monitored(&mut self, node: NodeId, monitor: u64) {
+        if let Some(peer) = self.awaited.get_mut(&node) {
+            peer.monitor = Some(monitor);
+        }
     }
 
     /// Handles a monitor that has fired, which means that the peer runs no group server.
     pub(super) fn on_down(&mut self, node: NodeId, monitor: u64) {
         if let Some(peer) = self.awaited.get_mut(&node).filter(|it| it.monitor == Some(monitor)) {
             self.full_requests -= usize::from(peer.is_full_request);
-            peer.due = None;
-            peer.monitor = None;
-            peer.is_full_request = false;
+            *peer = Peer { stage: Stage::NoServer, is_full_request: false, monitor: None };
         }
     }
 
@@ -167,13 +172,13 @@ impl CatchUp {
 
     /// Asks a peer again at the next tick, because a barrier has shown that no answer is in flight.
     pub(super) fn on_lost(&mut self, now: Instant, node: NodeId) {
-        if let Some(Peer { due: Some(due), is_asked: true, .. }) = self.awaited.get_mut(&node) {
+        if let Some(Peer { stage: Stage::Asked(due), .. }) = self.awaited.get_mut(&node) {
             *due = now;
         }
     }
 
     /// Records that this server has caught up with a peer.
-    pub(super) fn on_compared(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+    pub(super) fn on_compared(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.has_compared = true;
         self.remove(cx, node);
     }
@@ -182,133 +187,121 @@ impl CatchUp {
         self.has_compared
     }
 
-    /// Keeps a request for later. Returns `false` if too many wait.
-    pub(super) fn keep(&mut self, call: GroupCall, caller: Caller<GroupReply>) -> bool {
-        let has_room = self.waiting.len() < MAX_WAITING;
-        if has_room {
-            self.waiting.push((call, caller));
-        }
-        has_room
-    }
-
     /// Whether more records may be about to arrive. Outside a full mesh (`is_partial`), there may
     /// be servers behind a peer that runs none.
     pub(super) fn may_learn(&self, is_partial: bool) -> bool {
-        !self.has_begun
-            || self.awaited.values().any(|peer| peer.due.is_some())
-            || (is_partial && self.has_had_peer)
+        !self.has_begun || self.awaits_server() || (is_partial && self.has_had_peer)
+    }
+
+    fn awaits_server(&self) -> bool {
+        self.awaited.values().any(|peer| peer.stage != Stage::NoServer)
+    }
+
+    /// Takes the requests that are due. A few peers are asked for all records, the others only for
+    /// their own.
+    fn due_polls(&mut self, cx: &mut Context<'_>) -> Vec<Poll> {
+        self.has_begun = true;
+        let mut polls = Vec::new();
+        for (&node, peer) in self.awaited.iter_mut() {
+            // The lanes of a new session may not be open yet, and a relayed request would then
+            // flood the cluster. So the first request to a member is sent directly and waits for
+            // the lane. A peer that is not a member may never get a lane: it gets a relayed request
+            // after a delay.
+            let (route, is_repeat) = match peer.stage {
+                Stage::New(_) if cx.topology.is_member(node) => (Route::Direct, false),
+                Stage::New(since) if cx.now.since(since) >= RETRY_INTERVAL => (Route::Any, false),
+                Stage::Asked(due) if due <= cx.now => (Route::Any, true),
+                _ => continue,
+            };
+
+            if !peer.is_full_request && self.full_requests < MAX_RESPONDERS {
+                peer.is_full_request = true;
+                self.full_requests += 1;
+            }
+            if route == Route::Any && peer.monitor.is_none() {
+                cx.emit(Output::Monitor(node));
+            }
+            peer.stage = Stage::Asked(cx.now + cx.rtt.exchange(RETRY_INTERVAL));
+            polls.push(Poll { node, is_full: peer.is_full_request, route, is_repeat });
+        }
+        polls
     }
 
     /// Whether the catch-up may end: at once if no answer is expected, and otherwise after a
     /// timeout. That is shorter if the only peers left run no group server. Where neighbors
     /// change, it lasts at least [`JOIN_TIME`].
-    fn is_over(&self, cx: &ActorContext<'_>, has_neighbor_churn: bool) -> bool {
-        let timeout = if self.awaited.values().any(|peer| peer.due.is_some()) {
-            catch_up_timeout(cx) + self.extension
+    fn is_over(&self, cx: &Context<'_>) -> bool {
+        let timeout = if self.awaits_server() {
+            catch_up_timeout(cx.rtt) + self.extension
         } else if !self.awaited.is_empty() {
-            cx.rtt().dial(NO_SERVER_TIMEOUT).min(NAME_PATIENCE)
+            cx.rtt.dial(NO_SERVER_TIMEOUT).min(NAME_PATIENCE)
         } else if self.expects_peer && !self.has_compared {
-            catch_up_timeout(cx) + self.extension
-        } else if has_neighbor_churn && self.has_had_peer {
-            cx.rtt().overlay(JOIN_TIME).min(NAME_PATIENCE)
+            catch_up_timeout(cx.rtt) + self.extension
+        } else if cx.topology.has_neighbor_churn && self.has_had_peer {
+            cx.rtt.overlay(JOIN_TIME).min(NAME_PATIENCE)
         } else {
             Duration::ZERO
         };
-        self.has_begun && cx.now().since(self.since) >= timeout
+        self.has_begun && cx.now.since(self.since) >= timeout
     }
 }
 
-impl GroupServer {
-    pub(super) fn begin_catch_up(&mut self, cx: &mut ActorContext<'_>) {
-        self.catch_up = Some(CatchUp::new(cx.now()));
-        self.schedule(cx, Duration::ZERO, Task::CatchUp);
+impl Replication {
+    pub(super) fn begin_catch_up(&mut self, cx: &mut Context<'_>) {
+        if !self.is_catching_up() {
+            self.catch_up = Some(CatchUp::new(cx.now));
+            self.schedule(cx, Duration::ZERO, Timer::PollPeers);
+        }
     }
 
-    /// Sends the requests that are due. A few peers are asked for all records, the others only for
-    /// their own.
-    pub(super) fn poll_peers(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(CatchUp { awaited, full_requests, has_begun, .. }) = &mut self.catch_up else {
-            return;
-        };
-        *has_begun = true;
-
-        let now = cx.now();
-        let mut polls = Vec::new();
-        for (node, peer) in awaited.iter_mut() {
-            let Some(due) = peer.due.filter(|due| *due <= now) else { continue };
-            // The lanes of a new session may not be open yet, and a relayed request would then
-            // flood the cluster. So the first request to a member is sent directly and waits for
-            // the lane. A peer that is not a member may never get a lane: it gets a relayed request
-            // after a delay.
-            let is_direct = !peer.is_asked && self.topology.is_member(*node);
-            if !is_direct && !peer.is_asked && now.since(due) < RETRY_INTERVAL {
-                continue;
-            }
-
-            if !peer.is_full_request && *full_requests < MAX_RESPONDERS {
-                peer.is_full_request = true;
-                *full_requests += 1;
-            }
-            if !is_direct {
-                peer.monitor.get_or_insert_with(|| cx.monitor(Self::on(*node).target().clone()));
-            }
-            let is_full = peer.is_full_request;
-            polls.push(Poll { node: *node, is_full, is_direct, is_repeat: peer.is_asked });
-            peer.due = Some(now + cx.rtt().exchange(RETRY_INTERVAL));
-            peer.is_asked = true;
+    pub(super) fn await_all_peers(&mut self, cx: &Context<'_>) {
+        if let Some(catch_up) = &mut self.catch_up {
+            cx.topology.peers.keys().for_each(|node| catch_up.await_peer(cx.now, *node));
         }
+    }
 
-        polls.into_iter().for_each(|poll| self.poll_peer(cx, poll));
-        self.schedule(cx, TICK, Task::CatchUp);
+    pub(super) fn poll_peers(&mut self, cx: &mut Context<'_>) {
+        let Some(catch_up) = &mut self.catch_up else { return };
+        for poll in catch_up.due_polls(cx) {
+            self.poll_peer(cx, poll);
+        }
+        self.schedule(cx, TICK, Timer::PollPeers);
     }
 
     /// Sends one request, unless it would repeat an answer that may be in flight.
-    fn poll_peer(&mut self, cx: &mut ActorContext<'_>, poll: Poll) {
-        let Poll { node, is_full, is_direct, is_repeat } = poll;
+    fn poll_peer(&mut self, cx: &mut Context<'_>, poll: Poll) {
+        let Poll { node, is_full, route, is_repeat } = poll;
         let subject = if is_full { Subject::All } else { Subject::Changes(node) };
-        if is_repeat && self.check_busy(cx, node, subject).is_some() {
+        if is_repeat && self.admit(cx, node, subject) != Admission::Granted {
             return;
+        }
+
+        // The departures must arrive first, because the roster waits only for the comparison.
+        if is_full && cx.roster.is_some() {
+            cx.emit(Output::Request(node, Request::Departed, route));
         }
 
         let (kind, known) = match is_full {
-            true => (Kind::Exchange, self.records.states().collect()),
-            false => {
-                (Kind::Partial, vec![self.records.state(node).unwrap_or(unknown_record(node))])
-            }
+            true => (Kind::Exchange, cx.records.states().collect()),
+            false => (Kind::Partial, vec![cx.records.state(node).unwrap_or(unknown_record(node))]),
         };
-        let request = self.with_receipt(node, Comparison { kind, known }).into_news(cx.me().node);
-        self.fetches.on_request(cx.now(), node, vec![subject]);
-
-        // The departures must arrive first, because the roster waits only for the comparison.
-        let needs_departed = is_full && self.roster.is_some();
-        let ask_departed = needs_departed.then(|| MemberMessage::AskDeparted.write());
-        for request in ask_departed.into_iter().chain([request.write()]) {
-            match is_direct {
-                true => cx.send(Self::on(node).target(), request),
-                false => Self::send(cx, node, request),
-            }
-        }
+        let mut comparison = Comparison { kind, known };
+        comparison.demand_receipt(node);
+        self.send(cx, node, vec![subject], Request::Compare(comparison), route);
     }
 
-    /// Serves the requests that waited, as soon as the server knows the names of its cluster.
-    pub(super) fn end_catch_up(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(catch_up) =
-            self.catch_up.take_if(|it| it.is_over(cx, self.topology.has_neighbor_churn))
-        else {
-            return;
-        };
-        let monitors = catch_up.awaited.into_values().filter_map(|peer| peer.monitor);
-        monitors.for_each(|monitor| cx.demonitor(monitor));
-        for (call, caller) in catch_up.waiting {
-            let reply = self.serve(cx, call);
-            caller.reply(cx, &reply);
+    pub(super) fn end_catch_up_if_over(&mut self, cx: &mut Context<'_>) {
+        if let Some(catch_up) = self.catch_up.take_if(|it| it.is_over(cx)) {
+            let monitors = catch_up.awaited.into_values().filter_map(|peer| peer.monitor);
+            cx.outputs.extend(monitors.map(Output::Demonitor));
+            cx.emit(Output::CaughtUp);
         }
     }
 }
 
 /// Allows 20 round trips, because the first session of a join may only name the neighbors to dial. It
 /// stays below the timeout of the reads that wait.
-pub(super) fn catch_up_timeout(cx: &ActorContext<'_>) -> Duration {
-    let join = cx.rtt().overlay(Duration::ZERO) + cx.rtt().dial(Duration::ZERO);
+pub(in crate::services::groups) fn catch_up_timeout(rtt: Rtt) -> Duration {
+    let join = rtt.overlay(Duration::ZERO) + rtt.dial(Duration::ZERO);
     join.clamp(NAME_PATIENCE, NAME_PATIENCE * 3 / 2)
 }
