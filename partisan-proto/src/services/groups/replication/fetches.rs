@@ -38,7 +38,7 @@ const MIN_BACKOFF: Duration = Duration::from_millis(200);
 /// It is shorter than the interval of the periodic comparisons, because they carry heartbeats.
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 /// After this long without an answer, a request is forgotten.
-const REQUEST_TTL: Duration = Duration::from_secs(60);
+pub(super) const REQUEST_TTL: Duration = Duration::from_secs(60);
 
 /// The unanswered requests of this server.
 #[derive(Debug, Default)]

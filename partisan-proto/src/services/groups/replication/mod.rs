@@ -59,6 +59,8 @@ mod gaps;
 mod requests;
 mod responder;
 mod sent_pages;
+#[cfg(test)]
+mod tests;
 mod transfers;
 
 use alloc::vec::Vec;
