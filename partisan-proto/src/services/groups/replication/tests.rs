@@ -78,6 +78,7 @@ struct Link {
     /// The number of the event that opened it.
     session: u64,
     bytes_per_second: u64,
+    latency: Duration,
     /// When its last message has been transmitted.
     idle_at: Instant,
     /// The pages that may still arrive, each with the number and the time of its request. An answer to that request or
@@ -261,8 +262,10 @@ impl<'a> Cluster<'a> {
     fn connect(&mut self, one: usize, other: usize) {
         let session = self.next_number();
         let bytes_per_second = [16_000, 125_000][self.random.below(2)];
+        let latency = self.random.up_to(SECOND / 20);
         for (from, to) in [(one, other), (other, one)] {
-            self.links.insert((from, to), Link { session, bytes_per_second, ..Link::default() });
+            self.links
+                .insert((from, to), Link { session, bytes_per_second, latency, ..Link::default() });
             let peer = self.id(to);
             if self.hosts[from].topology.is_isolated() {
                 self.input(from, Input::CatchUp);
@@ -290,7 +293,7 @@ impl<'a> Cluster<'a> {
         let time = Duration::from_micros(bytes as u64 * 1_000_000 / link.bytes_per_second);
         link.idle_at = link.idle_at.max(self.now) + time;
 
-        let at = link.idle_at + SECOND / 40;
+        let at = link.idle_at + link.latency;
         let arrival = Event::Arrival { from, to, session: link.session, message };
         if self.now >= START + FAULT_TIME || !self.random.chance(0.1) {
             self.schedule(at, arrival);
@@ -351,10 +354,10 @@ impl<'a> Cluster<'a> {
 
     fn perform(&mut self, host: usize, output: Output) {
         match output {
-            Output::Request(server, request, _) => {
+            Output::Request(server, request, route) => {
                 let to = (0..3).find(|it| self.id(*it) == server).unwrap();
                 let number = self.next_number();
-                self.check_request(host, to, number, &request);
+                self.check_request(host, to, number, &request, route);
                 self.send(host, to, Message::Request(number, request));
             }
             Output::SetTimer(delay, timer) => {
@@ -375,9 +378,18 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Fails if a request asks for a page that may still arrive.
-    fn check_request(&mut self, from: usize, to: usize, number: u64, request: &Request) {
+    /// Fails if a request asks for a page that may still arrive. The first request of a catch-up is exempt, because
+    /// it is sent even if the peer's own comparison has just prompted one.
+    fn check_request(
+        &mut self,
+        from: usize,
+        to: usize,
+        number: u64,
+        request: &Request,
+        route: Route,
+    ) {
         let pages = self.pages_of(to, request);
+        let is_first_poll = route == Route::Direct;
         let Some(link) = self.links.get_mut(&(from, to)) else { return };
         self.coverage.barriers +=
             usize::from(matches!(request, Request::Compare(it) if it.kind.is_barrier()));
@@ -385,7 +397,7 @@ impl<'a> Cluster<'a> {
             let open = link.open.insert(page, (number, self.now));
             let age = open.map(|(_, at)| self.now.since(at));
             assert!(
-                age.is_none_or(|age| age >= REQUEST_TTL),
+                is_first_poll || age.is_none_or(|age| age >= REQUEST_TTL),
                 "seed {}, {:?}: {from} asks {to} again for {page:?} after {age:?}, by {request:?}",
                 self.seed,
                 self.now.since(START),
@@ -400,7 +412,8 @@ impl<'a> Cluster<'a> {
             Request::Compare(Comparison { kind, known }) => {
                 let pages = self.hosts[server].records.states().filter_map(|state| {
                     let listed = known.iter().find(|it| it.node == state.node);
-                    let version = listed.map(|it| it.version).or(kind.is_for_all().then_some(0))?;
+                    let version =
+                        listed.map(|it| it.version).or_else(|| kind.is_for_all().then_some(0))?;
                     (version < state.version).then_some((Subject::Changes(state.node), version))
                 });
                 pages.collect()
