@@ -18,7 +18,7 @@ use crate::wire::StableHasher;
 /// gossip, which takes a minute in large clusters.
 const MAX_SILENCE: Duration = Duration::from_secs(180);
 /// How long the tombstones of leaves and of dead nodes are kept. A replica that has missed an expired
-/// leave, because its machine was suspended, needs a [snapshot](super::replication::transfers).
+/// leave, because its machine was suspended, needs a [snapshot](super::replication).
 pub(super) const TOMBSTONE_TTL: Duration = Duration::from_secs(600);
 /// How long a leave is kept for a snapshot that is still being sent.
 const MAX_TOMBSTONE_TTL: Duration = Duration::from_secs(3_600);

@@ -31,7 +31,7 @@
 //! | 12 | accused | A higher heartbeat comes. | alive |
 //! | 13 | accused | The time is up, or its session ends as in row 1. | **dead** |
 //! | 14 | any | Its heartbeat [stands still](Records::expire) for 180 s, or a later run [follows its farewell](Records::end_if_left). | **dead** |
-//! | 15 | dead | A higher heartbeat comes, but not in a challenge, nor in a comparison's answer [within 2 s](super::replication::Replication::is_dying) of the death. | alive |
+//! | 15 | dead | A higher heartbeat comes, but not in a challenge, nor in a comparison's answer [within 2 s](super::replication) of the death. | alive |
 //!
 //! - Row 1 begins when the session closes. If the peer's machine has failed silently, that is only
 //!   after the keep-alive's timeout.

@@ -283,7 +283,10 @@ impl Replication {
 
         let (kind, known) = match is_full {
             true => (Kind::Exchange, cx.records.states().collect()),
-            false => (Kind::Partial, vec![cx.records.state(node).unwrap_or(unknown_record(node))]),
+            false => (
+                Kind::Partial,
+                vec![cx.records.state(node).unwrap_or_else(|| unknown_record(node))],
+            ),
         };
         let mut comparison = Comparison { kind, known };
         comparison.demand_receipt(node);

@@ -28,8 +28,12 @@
 //!
 //! - While there is a source, no other server is asked for the same data. Its page is overdue after three times
 //!   what its last answer took, but at least 1 s and at most 30 s.
+//! - The turn stays with a connected owner, or with the server that is sending the changes, for five attempts. After
+//!   that, a neighbor gets every second one. Without such a server, the neighbors always take turns.
 //! - If the gap may fill a page, the server of row 2 is the source from the start, unless it is the owner.
 //! - Servers before 0.1.3 get no barriers. For them, row 8 follows after a growing backoff of 0.2 to 8 s.
+//! - An answer does not revive a node that was declared dead within the last 2 s, unless that node is connected or
+//!   this server is catching up.
 //! - After a minute without progress, the machine [warns](Output::Warn).
 //!
 //! # Catching up: states and transitions
@@ -39,7 +43,7 @@
 //!
 //! | | State of a peer | Event | Action | Next state |
 //! |---|---|---|---|---|
-//! | 12 | new | The next tick comes, or 200 ms pass if the peer is not a member. | Ask three such peers for all records, and the others for their own. | asked |
+//! | 12 | new | The next tick comes, or 200 ms pass if the peer is not a member. | Ask it, whatever is in flight: three peers for all records, and the others for their own. | asked |
 //! | 13 | asked | 200 ms pass. | Monitor its server, and ask again unless rows 6 to 10 forbid that. | asked |
 //! | 14 | asked | A page has mostly new changes, and more follow. | Restart the timeout. | asked |
 //! | 15 | asked | The monitor fires. | Let another peer be asked for all records. | without a server |
