@@ -1,52 +1,49 @@
 //! The requests for changes and values whose answers may still be queued on a slow link.
 //!
 //! An answer can be a page of 60 kB, and a copy behind its own original only doubles the backlog. So
-//! the timers of the [catch-up](super::catch_up) and of [repairs](super::repair) repeat a request only
+//! the timers of the [catch-up](super::catch_up) and of [repairs](super::gaps) repeat a request only
 //! if its answer is known to be missing:
 //!
-//! - While a server has not answered, it gets a *probe* in place of a request for the same data. That is a
+//! - While a server has not answered, it gets a *barrier* in place of a request for the same data. That is a
 //!   comparison of no records, whose answer is empty. A server answers in FIFO order, so an answer to the
-//!   probe proves that nothing older is in flight. The deferred request follows at once.
+//!   barrier proves that nothing older is in flight. The deferred request follows at once.
 //! - The server that is sending a long record is its *source*. No other server is asked for that data
 //!   until the next page is overdue. The record's owner becomes the source only with its first page, so that
 //!   one that is cut off does not hold up a server that answers.
-//! - Servers of 0.1.1 send no empty answers. So a server before 0.1.3 gets no probes, and a request to it counts as
-//!   lost after a backoff. While the release of a silent server is unknown, the probes ask it for this node's own
+//! - Servers of 0.1.1 send no empty answers. So a server before 0.1.3 gets no barriers, and a request to it counts as
+//!   lost after a backoff. While the release of a silent server is unknown, the barriers ask it for this node's own
 //!   heartbeat, which every release sends.
 //!
 //! Answers do not name their requests, so each is matched with the oldest request that it fits. After a loss, that
-//! can cost a further probe, but repeats no data.
+//! can cost a further barrier, but repeats no data.
 
 use alloc::collections::VecDeque;
-use alloc::vec;
 use alloc::vec::Vec;
 
-use super::{GroupNews, GroupServer, RecordPart, RecordState};
-use crate::processes::ActorContext;
+use crate::services::groups::RecordPart;
+use crate::services::groups::records::Records;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, NodeId};
 
 /// The bounds of the time after which a page is overdue. Between them, it is three times what the last
 /// answer took.
-pub(super) const MIN_PAGE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(in crate::services::groups) const MIN_PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_PAGE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The bounds of the interval between probes. Between them, it is a quarter of the time that the
+/// The bounds of the interval between barriers. Between them, it is a quarter of the time that the
 /// server has been silent.
-const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(100);
-const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// After this long without an answer, a server of an unknown release may be one that ignores empty probes.
-const EMPTY_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const MIN_BARRIER_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_BARRIER_INTERVAL: Duration = Duration::from_secs(2);
 /// The first backoff for a server before 0.1.3.
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
 /// It is shorter than the interval of the periodic comparisons, because they carry heartbeats.
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 /// After this long without an answer, a request is forgotten.
-const REQUEST_TTL: Duration = Duration::from_secs(60);
+pub(super) const REQUEST_TTL: Duration = Duration::from_secs(60);
 
 /// The unanswered requests of this server.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
-    by_server: OrderedMap<NodeId, Responder>,
+    by_server: OrderedMap<NodeId, Asked>,
     /// The source of each long record or list of values, and when its page is overdue.
     sources: OrderedMap<Subject, (NodeId, Instant)>,
 }
@@ -77,8 +74,8 @@ impl Fetches {
 
     /// Records a request. `subjects` must be sorted.
     pub(super) fn on_request(&mut self, now: Instant, server: NodeId, subjects: Vec<Subject>) {
-        let responder = self.by_server.entry(server).or_default();
-        responder.requests.push_back(Request { subjects, sent_at: now });
+        let asked = self.by_server.entry(server).or_default();
+        asked.requests.push_back(OpenRequest { subjects, sent_at: now });
     }
 
     /// Makes a server the source of some data, until it answers or its page is overdue.
@@ -103,9 +100,11 @@ impl Fetches {
         (3 * answer_time).clamp(MIN_PAGE_TIMEOUT, MAX_PAGE_TIMEOUT)
     }
 
-    /// Whether an empty answer from this server could be the answer to a probe.
-    pub(super) fn is_probing(&self, server: NodeId) -> bool {
-        self.by_server.get(&server).is_some_and(|it| it.requests.iter().any(Request::is_probe))
+    /// Whether an empty answer from this server could be the answer to a barrier.
+    pub(super) fn has_open_barrier(&self, server: NodeId) -> bool {
+        self.by_server
+            .get(&server)
+            .is_some_and(|it| it.requests.iter().any(OpenRequest::is_barrier))
     }
 
     /// Keeps a request until the server has answered the earlier ones for the same data.
@@ -121,15 +120,15 @@ impl Fetches {
     /// Takes the deferred requests that no longer have to wait, in ascending order. If a comparison of all records
     /// is among them, those for changes stay, because it may bring these.
     pub(super) fn take_resumed(&mut self, server: NodeId) -> Vec<Subject> {
-        let Some(responder) = self.by_server.get_mut(&server) else { return Vec::new() };
+        let Some(asked) = self.by_server.get_mut(&server) else { return Vec::new() };
         let mut resumed = Vec::new();
-        for subject in responder.deferred.iter().copied() {
+        for subject in asked.deferred.iter().copied() {
             let is_covered = resumed.first().is_some_and(|first: &Subject| first.overlaps(subject));
-            if !is_covered && !responder.is_answering(subject) {
+            if !is_covered && !asked.is_answering(subject) {
                 resumed.push(subject);
             }
         }
-        resumed.iter().for_each(|subject| _ = responder.deferred.remove(subject));
+        resumed.iter().for_each(|subject| _ = asked.deferred.remove(subject));
         resumed
     }
 
@@ -141,24 +140,24 @@ impl Fetches {
         release: Release,
         answer: Answer,
     ) -> Option<Instant> {
-        let responder = self.by_server.get_mut(&server)?;
+        let asked = self.by_server.get_mut(&server)?;
         // A request that only seemed lost has been answered twice, and the next one is still in flight.
         if answer == Answer::Duplicate && release == Release::Early {
             return None;
         }
 
-        let position = responder.requests.iter().position(|request| request.fits(answer))?;
-        let request = responder.requests.drain(..=position).next_back()?;
+        let position = asked.requests.iter().position(|request| request.fits(answer))?;
+        let request = asked.requests.drain(..=position).next_back()?;
         if !matches!(answer, Answer::Empty | Answer::NoValues(_)) {
             // The server has written this answer after whatever prompted the deferred request.
             if matches!(request.subjects[..], [Subject::Exchange | Subject::All]) {
-                responder.deferred.remove(&Subject::All);
+                asked.deferred.remove(&Subject::All);
             }
-            responder.answer_time = now.since(request.sent_at) + responder.waited;
-            responder.waited = Duration::ZERO;
+            asked.answer_time = now.since(request.sent_at) + asked.waited;
+            asked.waited = Duration::ZERO;
         }
 
-        self.sources.retain(|it, (source, _)| *source != server || responder.is_answering(*it));
+        self.sources.retain(|it, (source, _)| *source != server || asked.is_answering(*it));
         Some(request.sent_at)
     }
 
@@ -171,87 +170,30 @@ impl Fetches {
 
     /// Forgets the servers that owe no answer, or have owed one for [`REQUEST_TTL`].
     pub(super) fn expire(&mut self, now: Instant) {
-        let is_recent = |request: &Request| now.since(request.sent_at) < REQUEST_TTL;
-        self.by_server.retain(|_, responder| responder.requests.front().is_some_and(is_recent));
+        let is_recent = |request: &OpenRequest| now.since(request.sent_at) < REQUEST_TTL;
+        self.by_server.retain(|_, asked| asked.requests.front().is_some_and(is_recent));
         self.sources.retain(|_, (source, _)| self.by_server.contains_key(source));
     }
 
     /// Takes the requests to a server before 0.1.3 for lost if their backoff has passed.
-    fn give_up_if_due(&mut self, now: Instant, server: NodeId) {
-        let Some(responder) = self.by_server.get_mut(&server) else { return };
-        let Some(age) = responder.age(now) else { return };
-        if age >= responder.backoff() {
-            responder.waited = (responder.waited + age).min(MAX_BACKOFF);
-            responder.requests.clear();
+    pub(super) fn give_up_if_due(&mut self, now: Instant, server: NodeId) {
+        let Some(asked) = self.by_server.get_mut(&server) else { return };
+        let Some(age) = asked.age(now) else { return };
+        if age >= asked.backoff() {
+            asked.waited = (asked.waited + age).min(MAX_BACKOFF);
+            asked.requests.clear();
             self.sources.retain(|_, (source, _)| *source != server);
         }
     }
 
-    /// For how long a server has owed an answer, if it needs a probe: none follows its last request, or that
-    /// probe may have been lost.
-    fn silence_to_probe(&self, now: Instant, server: NodeId) -> Option<Duration> {
-        let responder = self.by_server.get(&server)?;
-        let age = responder.age(now)?;
-        let interval = (age / 4).clamp(MIN_PROBE_INTERVAL, MAX_PROBE_INTERVAL);
-        let last = responder.requests.back()?;
-        (!last.is_probe() || now.since(last.sent_at) >= interval).then_some(age)
-    }
-}
-
-impl GroupServer {
-    /// Like [`Fetches::busy_server`], and probes that server.
-    pub(super) fn probe_if_busy(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        server: NodeId,
-        subject: Subject,
-    ) -> Option<NodeId> {
-        let now = cx.now();
-        if self.release_of(server) == Release::Early {
-            self.fetches.give_up_if_due(now, server);
-        }
-        let busy = self.fetches.busy_server(now, server, subject)?;
-        if let Some(silence) = self.fetches.silence_to_probe(now, busy) {
-            self.probe(cx, busy, silence);
-        }
-        Some(busy)
-    }
-
-    fn probe(&mut self, cx: &mut ActorContext<'_>, server: NodeId, silence: Duration) {
-        let from = cx.me().node;
-        let own = match self.release_of(server) {
-            Release::Early => return,
-            Release::Unknown if silence >= EMPTY_PROBE_TIMEOUT => self.records.state(from),
-            _ => None,
-        };
-        let known = Vec::from_iter(own.map(|own| RecordState { beat: 0, ..own }));
-        self.fetches.on_request(cx.now(), server, vec![]);
-        Self::send(
-            cx,
-            server,
-            GroupNews::Compare { from, known, all: false, mutual: false }.write(),
-        );
-    }
-
-    /// Sends the requests that have waited for an answer of this server.
-    pub(super) fn resume_requests(&mut self, cx: &mut ActorContext<'_>, server: NodeId) {
-        let mut subjects = self.fetches.take_resumed(server);
-        match subjects.first() {
-            Some(Subject::Exchange) => self.exchange_all(cx, server),
-            Some(Subject::All) => self.request_all(cx, server),
-            _ => {}
-        }
-        subjects.retain(|subject| self.is_missing(*subject));
-        self.request_missing(cx, server, subjects);
-    }
-
-    pub(super) fn release_of(&self, server: NodeId) -> Release {
-        match self.records.state(server) {
-            _ if self.records.can_gossip(server) => Release::Recent,
-            // The announcement would have been the first change.
-            Some(state) if state.version > 0 => Release::Early,
-            _ => Release::Unknown,
-        }
+    /// For how long a server has owed an answer, if it needs a barrier: none follows its last request, or that
+    /// barrier may have been lost.
+    pub(super) fn silence_without_barrier(&self, now: Instant, server: NodeId) -> Option<Duration> {
+        let asked = self.by_server.get(&server)?;
+        let age = asked.age(now)?;
+        let interval = (age / 4).clamp(MIN_BARRIER_INTERVAL, MAX_BARRIER_INTERVAL);
+        let last = asked.requests.back()?;
+        (!last.is_barrier() || now.since(last.sent_at) >= interval).then_some(age)
     }
 }
 
@@ -283,7 +225,7 @@ impl Subject {
 /// What an answer contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// Nothing about other nodes, so it may answer a probe.
+    /// Nothing about other nodes, so it may answer a barrier.
     Empty,
     /// Changes or heartbeats.
     Records,
@@ -316,11 +258,22 @@ pub(super) enum Release {
     Unknown,
 }
 
+impl Release {
+    pub(super) fn of(records: &Records, server: NodeId) -> Self {
+        match records.state(server) {
+            _ if records.can_gossip(server) => Self::Recent,
+            // The announcement would have been the first change.
+            Some(state) if state.version > 0 => Self::Early,
+            _ => Self::Unknown,
+        }
+    }
+}
+
 /// A server that has been asked.
 #[derive(Debug, Default)]
-struct Responder {
-    /// The unanswered requests and probes, oldest first.
-    requests: VecDeque<Request>,
+struct Asked {
+    /// The unanswered requests and barriers, oldest first.
+    requests: VecDeque<OpenRequest>,
     deferred: OrderedSet<Subject>,
     /// How long the last answer took that was not empty.
     answer_time: Duration,
@@ -328,31 +281,31 @@ struct Responder {
     waited: Duration,
 }
 
-impl Responder {
+impl Asked {
     fn is_answering(&self, subject: Subject) -> bool {
         self.requests.iter().any(|request| request.covers(subject))
     }
 
-    /// The age of the oldest request that is no probe.
+    /// The age of the oldest request that is no barrier.
     fn age(&self, now: Instant) -> Option<Duration> {
-        self.requests.iter().find(|it| !it.is_probe()).map(|it| now.since(it.sent_at))
+        self.requests.iter().find(|it| !it.is_barrier()).map(|it| now.since(it.sent_at))
     }
 
-    /// The age at which a request counts as lost, if no probe can tell.
+    /// The age at which a request counts as lost, if no barrier can tell.
     fn backoff(&self) -> Duration {
         (MIN_BACKOFF + self.waited).max(3 * self.answer_time).min(MAX_BACKOFF)
     }
 }
 
 #[derive(Debug)]
-struct Request {
-    /// Either all or none of them are about values. They are sorted, and a probe has none.
+struct OpenRequest {
+    /// Either all or none of them are about values. They are sorted, and a barrier has none.
     subjects: Vec<Subject>,
     sent_at: Instant,
 }
 
-impl Request {
-    const fn is_probe(&self) -> bool {
+impl OpenRequest {
+    const fn is_barrier(&self) -> bool {
         self.subjects.is_empty()
     }
 
@@ -363,7 +316,7 @@ impl Request {
 
     fn fits(&self, answer: Answer) -> bool {
         match answer {
-            Answer::Empty => self.is_probe() || self.covers(Subject::All),
+            Answer::Empty => self.is_barrier() || self.covers(Subject::All),
             Answer::Records | Answer::Duplicate => self.covers(Subject::All),
             Answer::Values(owner) | Answer::NoValues(owner) => self.covers(Subject::Values(owner)),
         }
@@ -372,6 +325,8 @@ impl Request {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+
     use super::*;
 
     #[test]
