@@ -88,7 +88,6 @@ pub use crate::interface::{Lanes, PeerRoutes, Routes};
 pub use info::{ConnectionInfo, Counters, PeerInfo};
 pub use on_demand::OnDemandCounters;
 pub(crate) use on_demand::{Need, Users};
-pub(crate) use queue::SEND_QUEUE_BYTES;
 pub use round_trips::RoundTrips;
 
 #[deprecated(note = "moved to `driver`")]

@@ -17,6 +17,7 @@
 //! [`Event::Drained`]: crate::Event::Drained
 //! [`CloseReason::Stalled`]: crate::CloseReason::Stalled
 
+use crate::interface::SEND_QUEUE_BYTES;
 use crate::types::Duration;
 use crate::wire::{ControlMessage, Frame};
 
@@ -27,10 +28,6 @@ pub const FLUSH_DEADLINE: Duration = Duration::from_secs(5);
 /// The minimum interval between two [`Event::Heard`](crate::Event::Heard) reports for one
 /// connection.
 pub const HEARD_EVERY: Duration = Duration::from_millis(500);
-
-/// The default size of a lane's send queue, in bytes. A sender cannot learn that of a relay, so it
-/// assumes this one.
-pub(crate) const SEND_QUEUE_BYTES: usize = 1 << 20;
 
 /// Short control frames count as one frame per this many bytes in total.
 const CONTROL_UNIT: usize = 4 << 10;

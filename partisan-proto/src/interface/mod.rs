@@ -58,7 +58,7 @@ pub use snapshot::Snapshot;
 pub(crate) use spread::Dissemination;
 pub use timers::{BroadcastTimer, Timer, Timers};
 
-pub(crate) use transport::{RelayTransport, Transport};
+pub(crate) use transport::{RelayTransport, SEND_QUEUE_BYTES, Transport};
 #[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use {

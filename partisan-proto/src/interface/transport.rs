@@ -8,6 +8,10 @@ use crate::types::rtt::Rtt;
 use crate::types::{CommandError, ConnectionId, Duration, Member, NodeId, NodeSpec};
 use crate::wire::Frame;
 
+/// The default size of a lane's send queue, in bytes. A sender cannot learn that of a relay, so it
+/// assumes this one.
+pub(crate) const SEND_QUEUE_BYTES: usize = 1 << 20;
+
 /// Sends payload frames, and reports who is connected and who is a member. The node implements it,
 /// and component tests mock it.
 pub(crate) trait Transport {

@@ -24,7 +24,7 @@
 
 use core::cmp::Reverse;
 
-use crate::connections::SEND_QUEUE_BYTES;
+use crate::interface::SEND_QUEUE_BYTES;
 use crate::types::ordered::OrderedMap;
 use crate::types::{ChannelId, Duration};
 

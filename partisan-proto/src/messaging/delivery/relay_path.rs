@@ -239,8 +239,8 @@ fn lane_at(config: &Config, (channel, index): LaneIndex) -> Lane {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connections::SEND_QUEUE_BYTES;
     use crate::connections::tests::net::channels;
+    use crate::interface::SEND_QUEUE_BYTES;
     use crate::messaging::delivery::congestion::MAX_SMALL_BYTES;
     use crate::types::Bounded;
 
