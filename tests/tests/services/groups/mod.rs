@@ -5,6 +5,7 @@ mod any_member;
 mod client_server;
 mod endpoints;
 mod followers;
+mod pauses;
 mod pools;
 mod repair;
 mod slow_links;
