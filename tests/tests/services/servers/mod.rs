@@ -1,6 +1,7 @@
 //! What the author of a server relies on: startup, timers, the wall clock, and blocking work.
 
 mod auction;
+mod quorum;
 mod receivers;
 mod unit;
 
