@@ -160,6 +160,7 @@ pub use api::{behaviour, process};
 pub use config::file::SettingsFile;
 pub use config::settings::Settings;
 pub use driver::messaging::mailbox::{Mailbox, Message};
+pub use io::files::disk::Disk;
 pub use old_paths::*;
 #[cfg(feature = "service")]
 #[doc(hidden)]

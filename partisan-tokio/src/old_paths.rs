@@ -37,7 +37,7 @@ pub use crate::{
         DriverConfig, EncryptionMode, TlsConfig,
     },
     testing::{
-        Disk, Disturbance, LocalCluster, LocalClusterBuilder, NetworkEvent, NodeActivity,
-        PartitionId, SimulatedNetwork, interposition,
+        Disturbance, LocalCluster, LocalClusterBuilder, NetworkEvent, NodeActivity, PartitionId,
+        SimulatedNetwork, interposition,
     },
 };

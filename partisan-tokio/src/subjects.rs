@@ -159,12 +159,12 @@ pub mod testing {
     pub use partisan_proto::wire::PartitionId;
 
     pub use crate::api::cluster::{LocalCluster, LocalClusterBuilder};
-    pub use crate::io::files::disk::Disk;
     pub use crate::io::simulated::{Disturbance, NetworkEvent, NodeActivity, SimulatedNetwork};
 
     // Other types that appear in this module's signatures.
     #[doc(no_inline)]
     pub use crate::{
+        Disk,
         calls::ReplyTo,
         membership::{Address, Incarnation},
         messaging::Destination,

@@ -182,7 +182,7 @@ impl Node {
         };
         let worker = self.driver.fence_worker.clone();
         let claim = std::sync::Weak::clone(&self.driver.claim);
-        let file = FenceFile::new(self.driver.machine.disk(), worker, claim, directory, self.id());
+        let file = FenceFile::new(self.disk(), worker, claim, directory, self.id());
         let stored = file.load().await.map_err(LeaseError::NoThread)?;
         let store = move |number: u64| file.clone().raise(number).map_err(|it| it.to_string());
         let name = ProcessName::new(FENCE_STORE)?;

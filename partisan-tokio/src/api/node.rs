@@ -11,6 +11,7 @@ use crate::driver::event_loop::LoopRequest;
 use crate::driver::processes::Order;
 use crate::driver::services::Requests;
 use crate::driver::shared::NodeCounters;
+use crate::io::files::disk::Disk;
 use crate::io::files::store::Recovered;
 use crate::types::error::NodeError;
 use crate::types::scheduling::Budget;
@@ -120,6 +121,18 @@ impl Node {
     #[must_use]
     pub fn config(&self) -> &Arc<Config> {
         &self.driver.config
+    }
+
+    /// The file system of the node's machine: the real one in production, and a simulated disk in
+    /// a [`SimulatedNetwork`](crate::SimulatedNetwork).
+    ///
+    /// This is always the handle from the node's start. After a simulated crash or kill, its
+    /// operations never complete, so a task that has outlived the node cannot touch the files of its
+    /// successor.
+    #[must_use]
+    #[doc(alias("files", "file system", "storage"))]
+    pub fn disk(&self) -> Disk {
+        self.driver.disk.clone()
     }
 
     /// The identifier of the channel with this name, if it is configured.

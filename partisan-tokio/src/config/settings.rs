@@ -168,8 +168,8 @@ impl Settings {
         self
     }
 
-    /// The file system of the machine on which a node with these settings runs. Use it in an
-    /// application that you test in a [`SimulatedNetwork`](crate::SimulatedNetwork).
+    /// The file system of the machine on which a node with these settings runs. Use it for
+    /// files that you need before the node starts, and [`Node::disk`](crate::Node::disk) after that.
     #[must_use]
     pub fn disk(&self) -> Disk {
         self.machine().disk()

@@ -40,6 +40,7 @@ use crate::driver::services::Services;
 use crate::driver::traffic::Traffic;
 use crate::driver::view::Published;
 use crate::io::files::claim::Claim;
+use crate::io::files::disk::Disk;
 use crate::io::files::store::Recovered;
 use crate::io::files::worker::FileWorker;
 use crate::io::files::writer::StoreStatus;
@@ -131,6 +132,8 @@ pub(crate) struct Driver {
     pub(crate) config: Arc<Config>,
     pub(crate) limits: DriverConfig,
     pub(crate) machine: Machine,
+    /// The handle from the node's start. A later one would still work after a simulated crash.
+    pub(crate) disk: Disk,
     pub(crate) runtime: NodeRuntime,
     pub(crate) rtt: RttEstimator,
     pub(crate) host_status: HostStatus,
@@ -241,6 +244,7 @@ pub(crate) struct Driver {
 pub(super) struct Prepared {
     pub(super) limits: DriverConfig,
     pub(super) machine: Machine,
+    pub(super) disk: Disk,
     pub(super) tls: Option<Arc<Tls>>,
     pub(super) readiness: Readiness,
     pub(super) recovered: Option<Recovered>,
@@ -279,7 +283,8 @@ impl Driver {
         core: &partisan_proto::Node,
         prepared: Prepared,
     ) -> (Arc<Self>, mpsc::Sender<LoopRequest>, LoopQueues) {
-        let Prepared { limits, machine, tls, readiness, recovered, state_dir, claim } = prepared;
+        let Prepared { limits, machine, disk, tls, readiness, recovered, state_dir, claim } =
+            prepared;
         let loop_capacity = Arc::new(Semaphore::new(limits.loop_bytes));
         let send_gate = SendGate::default();
         let (queues, events, requests, sender) = LoopQueues::open(&send_gate);
@@ -327,6 +332,7 @@ impl Driver {
             names: Names::of(&core.members()),
             erlang: ErlangConnections::default(),
             machine,
+            disk,
             runtime: NodeRuntime::current(),
             rtt: core.rtt_estimator(),
             host_status: HostStatus::new(core.supervisor_seed(), DROPS_LATE),
@@ -471,6 +477,7 @@ impl Driver {
         let prepared = Prepared {
             limits,
             machine,
+            disk: Disk::default(),
             tls: None,
             readiness,
             recovered: None,

@@ -62,10 +62,9 @@ pub(crate) async fn start(
 
     // Claim the state file. Only a built-in manager records its name there.
     let file = state_dir.as_deref().map(|directory| store::file_of(directory, name.id()));
+    let disk = machine.disk();
     let claim = match &file {
-        Some(file) => {
-            Claim::new(machine.disk(), file, writer(&config).filter(|_| built_in)).await?
-        }
+        Some(file) => Claim::new(disk.clone(), file, writer(&config).filter(|_| built_in)).await?,
         None => Claim::default(),
     };
 
@@ -102,7 +101,7 @@ pub(crate) async fn start(
 
     let held = Arc::new(claim);
     let claim = Arc::downgrade(&held);
-    let prepared = Prepared { limits, machine, tls, readiness, recovered, state_dir, claim };
+    let prepared = Prepared { limits, machine, disk, tls, readiness, recovered, state_dir, claim };
     let (driver, requests, queues) = Driver::new(&core, prepared);
     // Subscribe before spawning the tasks, so that their first events are not missed.
     let events =

@@ -17,8 +17,8 @@ use crate::types::sync::Mutex;
 /// The maximum latency of a sync on a simulated disk.
 const MAX_SYNC_LATENCY: Duration = Duration::from_millis(10);
 
-/// The files of the machine on which a node runs. [`Settings::disk`](crate::Settings::disk) returns
-/// it.
+/// The files of the machine on which a node runs. [`Node::disk`](crate::Node::disk) returns it, and
+/// so does [`Settings::disk`](crate::Settings::disk) before the node starts.
 ///
 /// Usually this is the real file system. In a [`SimulatedNetwork`](crate::SimulatedNetwork) each
 /// node has its own disk, on which directories need not be created. When its machine crashes, some
@@ -29,8 +29,10 @@ const MAX_SYNC_LATENCY: Duration = Duration::from_millis(10);
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let directory = std::env::temp_dir().join(format!("partisan-disk-{}", std::process::id()));
 /// # std::fs::create_dir_all(&directory)?;
-/// # let settings = partisan_tokio::Settings::new(partisan_tokio::NodeName::new("a@b")?);
-/// let (disk, log) = (settings.disk(), directory.join("log"));
+/// # let settings = partisan_tokio::Settings::new(partisan_tokio::NodeName::new("a@127.0.0.1")?);
+/// # let node = partisan_tokio::Node::start(settings).await?;
+/// let disk = node.disk();
+/// let log = directory.join("log");
 /// disk.append(&log, "first line\n").await?;
 /// disk.sync(&log).await?; // makes the content durable
 /// disk.sync(&directory).await?; // makes the directory entry durable

@@ -193,6 +193,7 @@ async fn membership(task: &Task) -> Outcome {
         (node.view().members, node.members(), node.name_of(peer), node.connections());
         (node.is_connected(peer), node.peers(), node.neighbors(), node.partitions(), node.counters());
         node.peer(peer).await;
+        node.disk().read("missing").await;
         node.joins().await;
         node.cancel_join("nowhere:1".parse().unwrap()).await;
         node.views().await;

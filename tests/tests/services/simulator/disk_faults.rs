@@ -1,11 +1,13 @@
 //! Simulated machines, which lose unsynced writes when they crash.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use partisan_sim::services::{FailureKind, Simulation, Sweep};
-use partisan_tokio::{CallOptions, Contact, Node, NodeName, Settings};
+use partisan_tokio::{CallOptions, Contact, Node, NodeName, Service, ServiceOptions, Settings};
+use tokio::time::timeout;
 
-use crate::support::{MINUTE, Outcome, pass};
+use crate::support::{MINUTE, Outcome, SECOND, pass};
 
 /// Appends numbers to a log file, and replies once they are written.
 async fn store(settings: Settings, syncs: bool) -> Outcome {
@@ -64,6 +66,38 @@ fn a_crash_loses_only_what_was_not_synced() {
     let found = found.unwrap();
     assert_eq!(found.kind, FailureKind::Error);
     assert!(found.explanation.starts_with("only ["), "{found}");
+}
+
+#[test]
+fn the_disk_of_a_node_dies_with_that_node() {
+    async fn serve(settings: Settings, nodes: Arc<Mutex<Vec<Node>>>) -> Outcome {
+        let service = Service::start(ServiceOptions::from(settings)).await?;
+        nodes.lock().unwrap().push(service.node().clone());
+        service.run().await;
+        Ok(())
+    }
+
+    Sweep::new(0..2).run(async |simulation| {
+        let nodes = Arc::new(Mutex::new(Vec::new()));
+        let node = |run: usize| Node::clone(&nodes.lock().unwrap()[run]);
+        let shared = nodes.clone();
+        simulation.start("store@one", move |settings| serve(settings, shared.clone()));
+        pass(SECOND).await;
+        let first = node(0);
+        first.disk().write("log", "first").await?;
+        first.disk().sync("log").await?;
+        first.disk().sync(".").await?;
+
+        match simulation.seed() % 2 {
+            0 => simulation.crash(first.id()),
+            _ => simulation.kill(first.id()),
+        }
+        simulation.restart(first.id());
+        pass(SECOND).await;
+        assert!(timeout(MINUTE, first.disk().write("log", "stale")).await.is_err());
+        assert_eq!(node(1).disk().read("log").await?, b"first");
+        Outcome::Ok(())
+    });
 }
 
 #[test]
