@@ -29,6 +29,33 @@ fn a_run_without_checkers_claims_no_verdict() {
     }
 }
 
+/// No handshake finishes at this latency, so every run fails.
+const FAILS: &str = "--nodes 3 --for 3s --latency 20s";
+
+/// Returns the output and the error output of a command that finds a violation.
+fn outputs_of_failure(command: &str) -> [String; 2] {
+    let arguments = command.split(' ').chain(FAILS.split(' '));
+    let done = Command::new(PROGRAM).args(arguments).output().unwrap();
+    assert!(!done.status.success(), "{done:?}");
+    [done.stdout, done.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
+}
+
+#[test]
+fn a_redirected_output_does_not_hide_the_first_failure() {
+    for command in ["sweep --seeds 4..6 --jobs 1", "replay --seed 4 --shrink"] {
+        let [_, error] = outputs_of_failure(command);
+        assert!(error.starts_with("seed 4 fails: Membership at "), "{error}");
+        assert_eq!(error.lines().count(), 1, "{error}");
+    }
+}
+
+#[test]
+fn shrinking_can_be_limited() {
+    let drops_work = |command| outputs_of_failure(command)[0].contains("-work ");
+    assert!(drops_work("replay --shrink --max-shrink-runs 1"));
+    assert!(!drops_work("replay --shrink --max-shrink-runs 0"));
+}
+
 #[test]
 fn a_comparison_has_a_column_for_each_overlay() {
     let output = output_of("compare --nodes 4 --latency 5ms --json");

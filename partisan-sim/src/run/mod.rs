@@ -43,7 +43,7 @@ pub use custom::{CheckOverlay, CreateManager, CustomOverlay};
 pub use settings::{SettingsError, SettingsFile};
 #[doc(hidden)]
 pub use sweep::quoted;
-pub use sweep::{Swept, sweep};
+pub use sweep::{Swept, sweep, sweep_quietly};
 #[cfg(feature = "services")]
 pub(crate) use sweep::{number_in, selected};
 

@@ -10,8 +10,20 @@ use crate::run::Scenario;
 ///
 /// This is delta debugging (Zeller and Hildebrandt 2002), first of the planned faults, then of the
 /// work. `tried` is called for each attempt. Returns `None` if the scenario does not fail.
-pub fn shrink(scenario: &Scenario, mut tried: impl FnMut()) -> Option<(Scenario, ViolationKind)> {
+pub fn shrink(scenario: &Scenario, tried: impl FnMut()) -> Option<(Scenario, ViolationKind)> {
     let kind = scenario.run_twice().violations.first()?.kind;
+    Some((shrink_at_most(scenario, kind, u64::MAX, tried), kind))
+}
+
+/// Like [`shrink`], for a scenario that is known to end in a violation of this kind. After
+/// `max_runs` attempts, it returns the smallest scenario found so far.
+pub fn shrink_at_most(
+    scenario: &Scenario,
+    kind: ViolationKind,
+    max_runs: u64,
+    mut tried: impl FnMut(),
+) -> Scenario {
+    let mut runs_left = max_runs;
     let run =
         if kind == ViolationKind::Nondeterminism { Scenario::run_twice } else { Scenario::run };
     let mut best = scenario.clone();
@@ -22,20 +34,20 @@ pub fn shrink(scenario: &Scenario, mut tried: impl FnMut()) -> Option<(Scenario,
     };
 
     let faults = complement(plan.faults.len(), &scenario.without_faults);
-    let kept = minimize(faults, |kept| {
+    let kept = minimize(faults, &mut runs_left, |kept| {
         let without_faults = complement(plan.faults.len(), kept);
         fails(&Scenario { without_faults, ..best.clone() })
     });
     best.without_faults = complement(plan.faults.len(), &kept);
 
     let work = complement(plan.work.len(), &scenario.without_work);
-    let kept = minimize(work, |kept| {
+    let kept = minimize(work, &mut runs_left, |kept| {
         let without_work = complement(plan.work.len(), kept);
         fails(&Scenario { without_work, ..best.clone() })
     });
     best.without_work = complement(plan.work.len(), &kept);
 
-    Some((best, kind))
+    best
 }
 
 fn complement(count: usize, of: &[usize]) -> Vec<usize> {
@@ -65,21 +77,28 @@ fn list(numbers: &[usize]) -> String {
 }
 
 /// Returns a subset of `items` for which `fails` returns `true` and from which no single item can
-/// be left out.
+/// be left out. Each call of `fails` takes one of `runs_left`. If they run out, the subset may be
+/// larger.
 pub(crate) fn minimize(
     mut items: Vec<usize>,
+    runs_left: &mut u64,
     mut fails: impl FnMut(&[usize]) -> bool,
 ) -> Vec<usize> {
-    if items.is_empty() || fails(&[]) {
+    if items.is_empty() || *runs_left == 0 {
+        return items;
+    }
+    *runs_left -= 1;
+    if fails(&[]) {
         return Vec::new();
     }
 
     // Split the items into chunks, and try to drop one chunk at a time. If none can be dropped,
     // halve the chunk size.
     let mut chunks = 2;
-    while items.len() > 1 {
+    while items.len() > 1 && *runs_left > 0 {
         let size = items.len().div_ceil(chunks);
         let smaller = (0..items.len()).step_by(size).find_map(|start| {
+            *runs_left = runs_left.checked_sub(1)?;
             let end = (start + size).min(items.len());
             let rest: Vec<_> = [&items[..start], &items[end..]].concat();
             fails(&rest).then_some(rest)
@@ -103,14 +122,23 @@ mod tests {
     #[test]
     fn shrinking_keeps_exactly_the_items_that_cause_the_failure() {
         let needed = [3, 17, 18];
-        let mut runs = 0;
-        let found = minimize((0..40).collect(), |kept| {
-            runs += 1;
-            needed.iter().all(|item| kept.contains(item))
-        });
+        let fails = |kept: &[usize]| needed.iter().all(|item| kept.contains(item));
+        assert_eq!(minimize((0..40).collect(), &mut 199, fails), needed);
+    }
 
-        assert_eq!(found, needed);
-        assert!(runs < 200, "{runs} runs");
+    #[test]
+    fn limited_shrinking_stops_at_its_limit_with_items_that_still_fail() {
+        let fails = |kept: &[usize]| kept.contains(&3) && kept.contains(&17);
+        for max_runs in 0..12 {
+            let mut runs = 0;
+            let found = minimize((0..40).collect(), &mut { max_runs }, |kept| {
+                runs += 1;
+                fails(kept)
+            });
+            assert_eq!(runs, max_runs);
+            assert!(fails(&found));
+            assert_eq!(found.len() < 40, max_runs >= 3);
+        }
     }
 
     #[test]
@@ -124,6 +152,6 @@ mod tests {
 
     #[test]
     fn shrinking_keeps_nothing_if_the_run_always_fails() {
-        assert!(minimize((0..40).collect(), |_| true).is_empty());
+        assert!(minimize((0..40).collect(), &mut 1, |_| true).is_empty());
     }
 }

@@ -1,9 +1,11 @@
 //! Runs many seeds on several threads.
 
 use std::fmt;
+use std::io::{self, Write};
 use std::ops::Range;
 use std::panic::resume_unwind;
 use std::str::FromStr;
+use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::{env, thread, time};
 
@@ -30,11 +32,30 @@ pub struct Swept {
 /// Calls `run` with each seed, on `jobs` threads. `run` usually builds a
 /// [`Scenario`](super::Scenario) and runs it.
 ///
+/// As soon as the first run fails, its seed and its violation go to standard error.
+///
 /// If the environment variable `PARTISAN_SIM_SEED` is set, only that seed is run.
 ///
 /// # Panics
 /// If that variable is not a number.
 pub fn sweep(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync) -> Swept {
+    let first_failure = Once::new();
+    sweep_quietly(seeds, jobs, |seed| {
+        let report = run(seed);
+        if let Some(violation) = report.violations.first() {
+            // The test harness would hide `eprintln!` until the test ends.
+            first_failure
+                .call_once(|| _ = writeln!(io::stderr(), "seed {seed} fails: {violation}"));
+        }
+        report
+    })
+}
+
+/// Like [`sweep`], but prints nothing.
+///
+/// # Panics
+/// As [`sweep`].
+pub fn sweep_quietly(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync) -> Swept {
     let seeds = selected(seeds);
     let began = time::Instant::now();
     let next = AtomicU64::new(seeds.start);

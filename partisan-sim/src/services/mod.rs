@@ -38,6 +38,7 @@ mod lasting;
 mod machines;
 mod notes;
 mod panics;
+mod progress;
 mod recording;
 mod report;
 mod rush;

@@ -72,8 +72,9 @@ pub struct Failure {
     pub at: Duration,
     /// The returned error, or the panic message.
     pub explanation: String,
-    /// The faults that remain after shrinking, with their times. The failure needs each of them.
-    /// For a [`FailureKind::Difference`], all faults up to that difference.
+    /// The faults that remain after shrinking, with their times. The failure needs each of them,
+    /// unless shrinking was [limited](super::Sweep::max_shrink_runs). For a
+    /// [`FailureKind::Difference`], all faults up to that difference.
     pub faults: Vec<String>,
     /// A trace of the last events, one per line, with their times in seconds: application messages,
     /// notes and faults. It has up to 60 events, or [`Sweep::lines`](super::Sweep::lines) if that
@@ -106,6 +107,13 @@ pub(super) struct Verdict {
     pub(super) kind: FailureKind,
     pub(super) at: Duration,
     pub(super) explanation: String,
+}
+
+impl Verdict {
+    /// A sweep reports the failure with the lowest rank. Divergences rank last.
+    pub(super) fn rank(&self, seed: u64) -> (bool, u64) {
+        (self.kind == FailureKind::Difference, seed)
+    }
 }
 
 /// Formats a recording as a report.
@@ -423,7 +431,7 @@ fn seconds(at: Duration) -> String {
 }
 
 /// Escapes control characters, invisible characters, and those that change the text direction.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     // `escape_debug` would escape these too, although they are printable.
     let is_quoted = |character| matches!(character, '"' | '\'' | '\\');
     let mut printable = String::with_capacity(text.len());

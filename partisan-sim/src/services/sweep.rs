@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::error_span;
 
+use super::progress::Progress;
 use super::recording::{Recording, Scope};
 use super::report::{ReportBuilder, Verdict};
 use super::tally::Tally;
@@ -38,6 +39,8 @@ const LINES_VAR: &str = "PARTISAN_SIM_LINES";
 const LIBRARY_VAR: &str = "PARTISAN_SIM_LIBRARY";
 /// The environment variable that sets the [`Filter`] of a report.
 const FILTER_VAR: &str = "PARTISAN_SIM_FILTER";
+/// The environment variable that limits the runs that shrink a failure.
+const SHRINK_VAR: &str = "PARTISAN_SIM_SHRINK";
 /// The maximum number of events in a report.
 const MAX_EVENTS: usize = 10_000;
 /// The maximum number of replays to reproduce a failure of a nondeterministic seed.
@@ -83,6 +86,7 @@ pub struct Sweep {
     has_library: bool,
     fails_on_panics: bool,
     scales_faults: bool,
+    max_shrink_runs: u64,
 }
 
 /// The failure of one seed, before it is shrunk and explained.
@@ -94,9 +98,8 @@ struct Finding {
 }
 
 impl Finding {
-    /// The sweep reports the finding with the lowest rank. Divergences rank last.
     fn rank(&self) -> (bool, u64) {
-        (self.verdict.kind == FailureKind::Difference, self.seed)
+        self.verdict.rank(self.seed)
     }
 }
 
@@ -130,6 +133,7 @@ struct Runner<'a, 'test> {
     tolerated_panics: panics::ToleratedPanics,
     tally: Mutex<Tally>,
     watchdog: &'a Watchdog,
+    progress: &'a Progress,
     /// How many runs have explained the failure. Only one seed gets any.
     replays: AtomicU64,
 }
@@ -147,6 +151,7 @@ impl Sweep {
             has_library: false,
             fails_on_panics: false,
             scales_faults: false,
+            max_shrink_runs: u64::MAX,
         }
     }
 
@@ -182,6 +187,14 @@ impl Sweep {
         self
     }
 
+    /// Stops shrinking a failure after this many runs, and reports the fewest faults that have
+    /// caused it so far. Zero skips shrinking. By default there is no limit.
+    #[must_use]
+    pub const fn max_shrink_runs(mut self, runs: u64) -> Self {
+        self.max_shrink_runs = runs;
+        self
+    }
+
     /// Sets how many of the last events a failure's report and picture show: 20 by default, and at
     /// most 10,000. They also show the events around each fault that remains after shrinking.
     #[must_use]
@@ -206,12 +219,17 @@ impl Sweep {
 
     /// Runs the test with each seed.
     ///
+    /// As soon as a run fails, its seed and its error go to standard error, even if the test's output
+    /// is captured. A smaller seed that fails later is announced too, because the report is about
+    /// the smallest. If standard error is a terminal, it then shows the progress of shrinking.
+    ///
     /// # Panics
     /// If a run fails. The message explains why, and how to reproduce the run. These environment
     /// variables help to debug it:
     ///
     /// - `PARTISAN_SIM_SEED` replaces the seeds of all sweeps with one seed.
     /// - `PARTISAN_SIM_PICTURE` names a file to which the run is drawn as SVG.
+    /// - `PARTISAN_SIM_SHRINK` sets [`Sweep::max_shrink_runs`].
     /// - `PARTISAN_SIM_LINES` sets [`Sweep::lines`].
     /// - `PARTISAN_SIM_FILTER` sets [`Sweep::filter`].
     /// - `PARTISAN_SIM_LIBRARY=1` enables [`Sweep::with_library_messages`].
@@ -222,7 +240,7 @@ impl Sweep {
         T: Future<Output = Result<(), E>>,
         E: fmt::Display,
     {
-        if let Some(failure) = self.first_failure(test) {
+        if let Some(failure) = self.first_failure_with(test, &Progress::of_current_test()) {
             let more = format!(
                 "for more, add: {PICTURE_VAR}=run.svg {LINES_VAR}=200 {LIBRARY_VAR}=1 {FILTER_VAR}='from=2s kind=call'"
             );
@@ -233,7 +251,8 @@ impl Sweep {
     /// Runs the test with each seed until one fails. Returns the failure with the smallest seed.
     /// Returns a [`FailureKind::Difference`] only if no seed fails in another way.
     ///
-    /// It reads the same environment variables as [`Sweep::run`].
+    /// It reads the same environment variables as [`Sweep::run`], but prints nothing about the
+    /// failure.
     #[track_caller]
     pub fn first_failure<F, T, E>(&self, test: F) -> Option<Failure>
     where
@@ -241,14 +260,24 @@ impl Sweep {
         T: Future<Output = Result<(), E>>,
         E: fmt::Display,
     {
-        self.first_failure_of(&|simulation| {
+        self.first_failure_with(test, &Progress::quiet())
+    }
+
+    #[track_caller]
+    fn first_failure_with<F, T, E>(&self, test: F, progress: &Progress) -> Option<Failure>
+    where
+        F: Fn(Simulation) -> T + Sync,
+        T: Future<Output = Result<(), E>>,
+        E: fmt::Display,
+    {
+        self.first_failure_of(progress, &|simulation| {
             let run = Box::pin(test(simulation));
             Box::pin(async { run.await.map_err(|error| error.to_string()) })
         })
     }
 
     #[track_caller]
-    fn first_failure_of(&self, test: &Test<'_>) -> Option<Failure> {
+    fn first_failure_of(&self, progress: &Progress, test: &Test<'_>) -> Option<Failure> {
         let mut sweep = Self { seeds: selected(self.seeds.clone()), ..self.clone() };
         if let Some(lines) = number_in(LINES_VAR) {
             sweep = sweep.lines(lines);
@@ -256,10 +285,11 @@ impl Sweep {
         if let Some(filter) = std::env::var(FILTER_VAR).ok().filter(|it| !it.is_empty()) {
             sweep.filter = filter.parse().unwrap_or_else(|error| panic!("{FILTER_VAR}: {error}"));
         }
+        sweep.max_shrink_runs = number_in(SHRINK_VAR).unwrap_or(self.max_shrink_runs);
         sweep.has_library |= number_in::<u8>(LIBRARY_VAR).is_some_and(|flag| flag > 0);
 
         let watchdog = Watchdog::default();
-        let failure = watchdog.guard(|| sweep.search(test, &watchdog))?;
+        let failure = watchdog.guard(|| sweep.search(test, &watchdog, progress))?;
         if let Some(file) = std::env::var_os(PICTURE_VAR) {
             let written = std::fs::write(&file, failure.picture.standalone());
             written.unwrap_or_else(|error| panic!("{}: {error}", file.display()));
@@ -267,13 +297,14 @@ impl Sweep {
         Some(failure)
     }
 
-    fn search(&self, test: &Test<'_>, watchdog: &Watchdog) -> Option<Failure> {
+    fn search(&self, test: &Test<'_>, watchdog: &Watchdog, progress: &Progress) -> Option<Failure> {
         let runner = Runner {
             test,
             sweep: self,
             tolerated_panics: panics::ToleratedPanics::default(),
             tally: Mutex::default(),
             watchdog,
+            progress,
             replays: AtomicU64::new(0),
         };
 
@@ -338,6 +369,9 @@ impl Runner<'_, '_> {
         if let Some(counts) = one.simulation.0.faults.counts() {
             self.tally.lock().unwrap_or_else(|lock| lock.into_inner()).add(counts);
         }
+        if let Some(verdict) = &one.verdict {
+            self.progress.on_failure(seed, verdict);
+        }
         if !compares {
             return one.verdict.map(|verdict| Finding { seed, verdict, differs: false });
         }
@@ -349,6 +383,7 @@ impl Runner<'_, '_> {
         let explanation = String::new();
         let difference = since.map(|at| Verdict { kind, at, explanation });
         let verdict = one.verdict.or(other.verdict).or(difference)?;
+        self.progress.on_failure(seed, &verdict);
         Some(Finding { seed, verdict, differs })
     }
 
@@ -371,12 +406,23 @@ impl Runner<'_, '_> {
     fn shrink(&self, seed: u64, verdict: &mut Verdict) -> Run {
         let recorded = |only| self.replay(seed, Mode { only, records: true, ..Mode::default() });
         let with_all_faults = recorded(None);
+        let mut runs_left = self.sweep.max_shrink_runs;
+        if runs_left == 0 {
+            return with_all_faults;
+        }
+
+        let planned = with_all_faults.simulation.0.faults.planned();
+        let counter = self.progress.begin_shrinking(seed);
         let fails = |kept: &[usize]| {
+            let tried = kept.len();
+            counter.set_message(format!("{tried} of {planned} faults ({SHRINK_VAR}=0 skips this)"));
+            counter.inc(1);
             let mode = Mode { only: Some(kept.to_vec()), ..Mode::default() };
             self.replay(seed, mode).verdict.is_some_and(|other| other.kind == verdict.kind)
         };
-        let all = (0..with_all_faults.simulation.0.faults.planned()).collect();
-        let shrunk = recorded(Some(minimize(all, fails)));
+        let shrunk = recorded(Some(minimize((0..planned).collect(), &mut runs_left, fails)));
+        counter.finish_and_clear();
+
         // Fall back to the original run if the shrunk one does not fail when it is replayed.
         let Some(shrunk_verdict) = &shrunk.verdict else { return with_all_faults };
         *verdict = shrunk_verdict.clone();

@@ -100,6 +100,9 @@ pub(crate) enum Command {
         /// Remove all faults and workload operations that are not needed to reproduce the failure.
         #[arg(long)]
         shrink: bool,
+        /// Stop shrinking after this many runs, and keep the smallest run that has failed so far.
+        #[arg(long, requires = "shrink", value_name = "RUNS")]
+        max_shrink_runs: Option<u64>,
     },
     /// Run one seed, and write an HTML page with pictures and metrics of the overlay.
     Report {

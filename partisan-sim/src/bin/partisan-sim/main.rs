@@ -18,6 +18,7 @@ use std::io::IsTerminal;
 use std::ops::Range;
 use std::panic;
 use std::process::ExitCode;
+use std::sync::Once;
 use std::thread;
 
 use clap::error::ErrorKind;
@@ -31,7 +32,7 @@ use partisan_sim::{Report, Scenario, World};
 use serde_json::{Value, json};
 
 use arguments::{Arguments, Cluster, Command, LARGE};
-use output::{outln, print};
+use output::{errln, outln, print};
 
 /// How many nodes the runs of a sweep have by default.
 const SWEPT_NODES: Range<usize> = 3..9;
@@ -63,13 +64,24 @@ fn main() -> ExitCode {
     let (code, object) = match command {
         Command::Run { seed, cluster } => run(seed, &cluster),
         Command::Sweep { seeds, cluster, jobs, twice } => sweeps(seeds, &cluster, jobs, twice),
-        Command::Replay { seed, cluster, selection, trace, lines, node, filter, shrink } => {
+        Command::Replay {
+            seed,
+            cluster,
+            selection,
+            trace,
+            lines,
+            node,
+            filter,
+            shrink,
+            max_shrink_runs,
+        } => {
             let trace = (trace || filter.is_some()).then_some((lines, node));
             let filter = filter.unwrap_or_default();
             let scenario =
                 selection.apply(Scenario { trace, filter, ..cluster.scenario(seed, &(5..6)) });
             let given = cluster.as_given();
-            if shrink { shrunk(&scenario, &given) } else { replay(&scenario, &given) }
+            let max_runs = max_shrink_runs.unwrap_or(u64::MAX);
+            if shrink { shrunk(&scenario, max_runs, &given) } else { replay(&scenario, &given) }
         }
         Command::Report { seed, cluster, output, pictures } => {
             report::report(seed, &cluster, &output, pictures.as_deref())
@@ -246,16 +258,22 @@ fn sweep(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64) 
     let jobs = jobs.unwrap_or_else(processors);
     let bar = bar(seeds.end.saturating_sub(seeds.start), "seeds");
     let command = |seed| cluster.scenario(seed, &SWEPT_NODES).command(&cluster.as_given());
-    let Swept { seeds, events, wall_seconds, failed, .. } = run::sweep(seeds, jobs, |seed| {
+    let first_failure = Once::new();
+    let swept = run::sweep_quietly(seeds, jobs, |seed| {
         let scenario = cluster.scenario(seed, &SWEPT_NODES);
         let repeats = twice > 0 && seed.is_multiple_of(twice);
         let report = if repeats { scenario.run_twice() } else { scenario.run() };
         bar.inc(1);
         if let Some(violation) = report.violations.first() {
+            // A terminal shows the line below, but a file or a pipe would hide it.
+            if !std::io::stdout().is_terminal() {
+                first_failure.call_once(|| bar.suspend(|| announce(seed, violation)));
+            }
             bar.suspend(|| outln!("{violation}\n  again: {}", command(seed)));
         }
         report
     });
+    let Swept { seeds, events, wall_seconds, failed, .. } = swept;
     bar.finish_and_clear();
     outln!("{seeds} seeds, {} failed; {events} events in {wall_seconds:.1} s", failed.len());
     if cluster.no_checks {
@@ -284,23 +302,26 @@ fn replay(scenario: &Scenario, given: &str) -> (u8, Value) {
     (report.exit_code(), to_json(scenario, &report))
 }
 
-fn shrunk(scenario: &Scenario, given: &str) -> (u8, Value) {
+fn shrunk(scenario: &Scenario, max_runs: u64, given: &str) -> (u8, Value) {
     panic::set_hook(Box::new(|_| {}));
-    let bar = if std::io::stderr().is_terminal() {
-        ProgressBar::new_spinner()
-    } else {
-        ProgressBar::hidden()
-    };
     // Only the last run is traced.
-    let found = shrink::shrink(&Scenario { trace: None, ..scenario.clone() }, || bar.inc(1));
-    bar.finish_and_clear();
-    let Some((small, kind)) = found else {
+    let untraced = Scenario { trace: None, ..scenario.clone() };
+    let Some(violation) = untraced.run_twice().violations.into_iter().next() else {
         outln!("seed {} does not fail", scenario.seed);
         if !scenario.checks {
             outln!("{UNCHECKED}");
         }
         return (0, json!({ "violations": [] }));
     };
+    announce(scenario.seed, &violation);
+
+    // It draws nothing unless standard error is a terminal.
+    let style = ProgressStyle::with_template("{spinner} shrinking: run {pos}, {elapsed}");
+    let bar = ProgressBar::new_spinner().with_style(style.expect("the template is valid"));
+    let kind = violation.kind;
+    let small = shrink::shrink_at_most(&untraced, kind, max_runs, || bar.inc(1));
+    bar.finish_and_clear();
+
     let plan = small.plan();
     outln!("{kind:?} still occurs with only:");
     for (at, fault) in small.faults_left() {
@@ -312,4 +333,8 @@ fn shrunk(scenario: &Scenario, given: &str) -> (u8, Value) {
         }
     }
     replay(&Scenario { trace: scenario.trace, ..small }, given)
+}
+
+fn announce(seed: u64, violation: &Violation) {
+    errln!("seed {seed} fails: {violation}");
 }

@@ -5,6 +5,7 @@ mod dial_reports;
 mod disk_faults;
 mod faults;
 mod load_spikes;
+mod progress;
 mod reports;
 mod service_faults;
 mod surviving_tasks;

@@ -21,7 +21,7 @@ use partisan_sim::explore::{Order, Scope, cluster, explore};
 use partisan_sim::picture::report::Recording;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;
-use partisan_sim::run::{CheckOverlay, shrink, sweep};
+use partisan_sim::run::{CheckOverlay, shrink, sweep, sweep_quietly};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::{CustomOverlay, Restart, Scenario, Verdict, World, WorldOptions, tier};
 use tokio::time::{Instant, sleep_until};
@@ -117,7 +117,7 @@ fn an_overlay_that_cannot_replace_its_gateway_is_found() {
     let overlay = CustomOverlay::new("Star", star::Star::create, |_| Ok(()));
     let swept = |overlay: CustomOverlay| {
         let base = Scenario { load: Load::None, span: MINUTE / 6, ..overlay.scenario() };
-        sweep(0..6, 2, |seed| Scenario { seed, ..base.clone() }.run())
+        sweep_quietly(0..6, 2, |seed| Scenario { seed, ..base.clone() }.run())
     };
 
     let alone = swept(overlay);
