@@ -168,7 +168,10 @@ pub mod services {
     };
     pub use crate::services::client::open_calls::OpenCalls;
     #[doc(hidden)]
-    pub use crate::services::{client::any_call::AnyCall, keyed::lanes::CallLanes};
+    pub use crate::services::{
+        client::{any_call::AnyCall, running_timeout::RunningTimeout},
+        keyed::lanes::CallLanes,
+    };
     #[cfg_attr(not(api_check), doc(hidden))]
     pub use crate::{
         processes::{

@@ -14,9 +14,10 @@ use crate::interface::{Lane, Server, Signal, SpawnOptions};
 use crate::node::built_in;
 use crate::processes::{ActorContext, Input};
 use crate::services::client::open_calls::OpenCalls;
+use crate::services::client::running_timeout::RunningTimeout;
 use crate::services::client::{Downs, Request, ServiceError, Source, check_fan_out};
 use crate::services::keyed::{Attempt, DirectCalls, Verdict};
-use crate::types::ordered::OrderedMap;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     CallError, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, Target,
     Ticket, TraceParent,
@@ -31,6 +32,10 @@ pub(super) struct Requests {
     pub(super) has_activity: bool,
     /// The requests that are awaiting a reply, by call number.
     open: OrderedMap<u64, OpenRequest>,
+    /// The calls with a running timeout, each with the end of its current step.
+    timeouts: OrderedMap<u64, (Instant, RunningTimeout)>,
+    /// The same calls, in the order of those ends.
+    steps: OrderedSet<(Instant, u64)>,
     /// Keyed calls that are paused so that they do not overtake earlier ones, in FIFO order.
     paused: Vec<OpenRequest>,
     /// The calls to keyed servers, by the router of their kind.
@@ -57,9 +62,24 @@ struct NextCall {
 }
 
 impl Requests {
-    /// The earliest deadline among the paused calls.
+    /// The earliest deadline among the paused calls and the steps of running timeouts.
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        self.paused.iter().filter_map(|open| open.keyed.as_ref()?.1.held_until()).min()
+        let paused = self.paused.iter().filter_map(|open| open.keyed.as_ref()?.1.held_until());
+        paused.chain(self.steps.first().map(|(at, _)| *at)).min()
+    }
+
+    /// Begins the next step of a call's running timeout. Returns `false` if there is none left.
+    fn begin_step(&mut self, now: Instant, number: u64, mut timeout: RunningTimeout) -> bool {
+        let Some(step) = timeout.next_step() else { return false };
+        self.timeouts.insert(number, (now + step, timeout));
+        self.steps.insert((now + step, number));
+        true
+    }
+
+    fn end_step(&mut self, number: u64) -> Option<RunningTimeout> {
+        let (at, timeout) = self.timeouts.remove(&number)?;
+        self.steps.remove(&(at, number));
+        Some(timeout)
     }
 
     /// Abandons a request, so that its reply is ignored.
@@ -72,6 +92,8 @@ impl Requests {
 trait AnyRequest: fmt::Debug + Send {
     fn write(&mut self, now: Instant, me: NodeId) -> Result<NextCall, ServiceError>;
 
+    fn running_timeout(&self) -> Option<RunningTimeout>;
+
     fn trace(&self) -> Option<TraceParent>;
 
     fn on_answer(&mut self, answer: Result<Bytes, CallError>, at: &Endpoint) -> Option<Outcome>;
@@ -82,6 +104,10 @@ impl<T: Send + 'static> AnyRequest for Request<T> {
         self.set_time(now);
         let (server, payload, timeout) = Self::write(self, me)?;
         Ok(NextCall { server, payload, timeout, lane: self.lane() })
+    }
+
+    fn running_timeout(&self) -> Option<RunningTimeout> {
+        Self::running_timeout(self)
     }
 
     fn trace(&self) -> Option<TraceParent> {
@@ -258,6 +284,8 @@ impl Endpoint {
             // A completed call may unblock the keyed calls that were paused behind it.
             self.resume_paused_calls();
             if self.is_down(caller) {
+                self.requests.timeouts.clear();
+                self.requests.steps.clear();
                 let open = mem::take(&mut self.requests.open).into_values();
                 for open in open.chain(mem::take(&mut self.requests.paused)) {
                     self.end_attempt(&open);
@@ -269,6 +297,19 @@ impl Endpoint {
         }
 
         self.poll_group_sends();
+    }
+
+    /// Advances the running timeouts whose step has ended, and fails the calls that have none left.
+    pub(super) fn expire_requests(&mut self) {
+        while let Some(&(_, number)) = self.requests.steps.first().filter(|(at, _)| *at <= self.now)
+            && let Some(timeout) = self.requests.end_step(number)
+        {
+            if !self.requests.begin_step(self.now, number, timeout) {
+                // If this fails, the call ends with its server, and its answer is ignored.
+                _ = self.act_as_caller(|cx| cx.abandon(number));
+                self.on_answer(number, Err(CallError::Timeout));
+            }
+        }
     }
 
     /// Cleans up after the handles that the application has dropped.
@@ -353,12 +394,19 @@ impl Endpoint {
     /// Makes one call for a request, and keeps the request open until the answer. If the call
     /// cannot be made, the request fails.
     fn send_call(&mut self, open: OpenRequest, call: NextCall) {
+        let running = open.request.running_timeout();
+        let timeout = running.is_none().then_some(call.timeout);
         let number = self.act_as_caller(|cx| {
             cx.set_trace(open.request.trace());
-            cx.call_on(Server::Process(call.server), call.payload, Some(call.timeout), call.lane)
+            cx.call_on(Server::Process(call.server), call.payload, timeout, call.lane)
         });
         match number {
-            Ok(number) => _ = self.requests.open.insert(number, open),
+            Ok(number) => {
+                self.requests.open.insert(number, open);
+                if let Some(timeout) = running {
+                    self.requests.begin_step(self.now, number, timeout);
+                }
+            }
             Err(error) => {
                 self.end_attempt(&open);
                 self.on_outcome(open.ticket, Err(error));
@@ -367,6 +415,7 @@ impl Endpoint {
     }
 
     fn on_answer(&mut self, number: u64, mut answer: Result<Bytes, CallError>) {
+        self.requests.end_step(number);
         // The request may have been abandoned.
         let Some(OpenRequest { ticket, request, keyed }) = self.requests.open.remove(&number)
         else {

@@ -131,6 +131,7 @@ impl Endpoint {
         // Group sends come from the application, so they get freed capacity before paused actors.
         self.poll_group_sends();
         self.resume_paused_calls();
+        self.expire_requests();
         self.resume_actors();
 
         self.feedback.extend(self.store.confirmations());

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use partisan_proto::driver::services::RunningTimeout;
 use partisan_proto::processes::client::{Request, ServiceError};
 use partisan_proto::types::{CallError, Failure, Target};
 use partisan_proto::{Duration, ProcessId};
-use tokio::task::coop;
+use tokio::task::{JoinSet, coop};
 
+use crate::io::TaskKind;
 use crate::types::boxed::Boxed;
 use crate::{Node, RequestError, SendOptions};
 
@@ -44,7 +46,10 @@ impl Node {
         // A request may take several calls. `on_answer` returns `None` until it is complete.
         loop {
             let call = match request.write(self.id) {
-                Ok((server, payload, timeout)) => self.call_service(server, payload, timeout),
+                Ok((server, payload, timeout)) => match request.running_timeout() {
+                    Some(timeout) => self.call_while_running(server, payload, timeout),
+                    None => self.call_service(server, payload, timeout),
+                },
                 Err(error) => return Ok(Err(error)),
             };
             let answer = match call.await {
@@ -66,6 +71,33 @@ impl Node {
         timeout: Duration,
     ) -> Boxed<'_, Result<Bytes, RequestError>> {
         Boxed::new(self.call_untraced(server.into(), payload, timeout.into()))
+    }
+
+    /// Like [`Node::call_service`], with a timeout that does not count a pause of the node.
+    fn call_while_running(
+        &self,
+        server: Target,
+        payload: Bytes,
+        mut timeout: RunningTimeout,
+    ) -> Boxed<'_, Result<Bytes, RequestError>> {
+        // A task of the node counts the steps, because the caller may have no timers, and a
+        // simulated pause may not stop it. Dropping the set ends that task.
+        let steps = self.driver.machine.task(TaskKind::Node, async move {
+            while let Some(step) = timeout.next_step() {
+                tokio::time::sleep(step).await;
+            }
+        });
+        let mut timer = JoinSet::new();
+        let _runtime = self.driver.runtime.enter();
+        timer.spawn(steps);
+
+        Boxed::new(async move {
+            tokio::select! {
+                biased;
+                answer = self.call_service(server, payload, Duration::MAX) => answer,
+                Some(Ok(_)) = timer.join_next() => Err(CallError::Timeout.into()),
+            }
+        })
     }
 
     /// Whether a process is known to have exited. For a remote one, a monitor must have reported

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::request::{Call, Read, Reply, done, holder};
+use super::request::{Call, Read, Reply, TIMEOUT, done, holder};
 use super::source::Origin;
 use super::{Request, ServiceError, Source};
 use crate::services::groups::{
@@ -13,10 +13,6 @@ use crate::services::groups::{
 };
 use crate::types::{ChannelId, Duration, NameError, NodeId, ProcessId, ProcessName, read_whole};
 
-/// Requests about groups and the roster have no timeout of their own. The local server limits each wait,
-/// applies no backpressure, and fails its calls if it exits. A timeout could only fire after a pause of the
-/// whole node, ahead of the answer that is due by then too.
-pub(super) const NO_TIMEOUT: Duration = Duration::MAX;
 /// The timeout of a request about a cluster name. The server decides how long it waits: a few seconds for silent
 /// peers, and otherwise as long as the pages of the directory keep arriving.
 const NAME_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -74,7 +70,7 @@ impl Group {
     /// member.
     pub fn join_with(&self, process: ProcessId, value: &(impl Serialize + ?Sized)) -> Request<()> {
         let join = |value| Call::Member(MemberRequest::Join(self.name.clone(), process, value));
-        Request::new(Value::new(value).map(join).map_err(Into::into), NO_TIMEOUT, done)
+        Request::new(Value::new(value).map(join).map_err(Into::into), TIMEOUT, done)
     }
 
     /// Removes a process of this node.
@@ -212,12 +208,12 @@ pub(super) fn pick_among(
 
 /// Builds a request to the group server, whose reply `read` turns into the outcome.
 const fn of_group<T>(call: GroupCall, read: Read<T>) -> Request<T> {
-    Request::new(Ok(Call::Group(call)), NO_TIMEOUT, read)
+    Request::new(Ok(Call::Group(call)), TIMEOUT, read)
 }
 
 /// Like [`of_group`], for the server's protocol about members and their values.
 const fn of_members<T>(request: MemberRequest, read: Read<T>) -> Request<T> {
-    Request::new(Ok(Call::Member(request)), NO_TIMEOUT, read)
+    Request::new(Ok(Call::Member(request)), TIMEOUT, read)
 }
 
 fn processes(_: &Call, reply: Reply) -> Option<Result<Vec<ProcessId>, ServiceError>> {

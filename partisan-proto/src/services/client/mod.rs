@@ -36,6 +36,7 @@ mod leases;
 pub(crate) mod open_calls;
 mod request;
 mod roster;
+pub(crate) mod running_timeout;
 mod source;
 mod topics;
 #[cfg(all(feature = "cbor", feature = "std"))]

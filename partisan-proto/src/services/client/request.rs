@@ -7,6 +7,7 @@ use core::fmt;
 use bytes::Bytes;
 
 use super::groups::pick_among;
+use super::running_timeout::RunningTimeout;
 use super::{AnyCall, Lease, OpenCalls, ServiceError};
 use crate::interface::Lane;
 use crate::processes::behaviour::{Protocol, ServerRef};
@@ -125,6 +126,26 @@ impl<T> Request<T> {
     /// The outcome, if the request cannot be made.
     pub fn write(&self, me: NodeId) -> Result<(Target, Bytes, Duration), ServiceError> {
         self.call.as_ref().map_err(Clone::clone)?.write(me, self.timeout)
+    }
+
+    /// What replaces the timeout of [`Request::write`], if the group server may hold that call back.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn running_timeout(&self) -> Option<RunningTimeout> {
+        match self.call {
+            Ok(
+                Call::Group(GroupCall::Join(..) | GroupCall::Leave(..))
+                | Call::Member(MemberRequest::Join(..)),
+            ) => None,
+            Ok(
+                Call::Group(_)
+                | Call::Member(_)
+                | Call::PickAmong(..)
+                | Call::BeforeRegister(..)
+                | Call::Roster(_),
+            ) => Some(RunningTimeout::new(self.timeout)),
+            _ => None,
+        }
     }
 
     /// Handles the answer to the last call. Returns the outcome, or `None` if another call follows.

@@ -2,12 +2,11 @@
 
 use alloc::vec::Vec;
 
-use super::groups::NO_TIMEOUT;
-use super::request::{Call, Reply};
+use super::request::{Call, Reply, TIMEOUT};
 use super::source::Origin;
 use super::{Request, ServiceError, Source};
 use crate::config::Config;
-use crate::services::groups::{RosterCall, RosterEntry, RosterEvent};
+use crate::services::groups::{NAME_PATIENCE, RosterCall, RosterEntry, RosterEvent};
 use crate::types::ProcessId;
 
 impl Request<Vec<RosterEntry>> {
@@ -16,7 +15,7 @@ impl Request<Vec<RosterEntry>> {
     #[doc(hidden)]
     pub fn roster(config: &Config, is_seeking: bool) -> Self {
         let call = check(config).map(|()| Call::Roster(RosterCall::Read { is_seeking }));
-        Self::new(call, NO_TIMEOUT, |_, reply| match reply {
+        Self::new(call, NAME_PATIENCE * 3, |_, reply| match reply {
             Reply::Roster(entries) => Some(Ok(entries)),
             _ => None,
         })
@@ -40,9 +39,7 @@ impl Source<RosterEvent> {
 /// Subscribes a local process to the roster's events.
 pub(super) fn follow(process: ProcessId, with_entries: bool) -> Request<()> {
     let call = Call::Roster(RosterCall::Follow { process: process.serial, with_entries });
-    Request::new(Ok(call), NO_TIMEOUT, |_, reply| {
-        matches!(reply, Reply::Roster(_)).then_some(Ok(()))
-    })
+    Request::new(Ok(call), TIMEOUT, |_, reply| matches!(reply, Reply::Roster(_)).then_some(Ok(())))
 }
 
 const fn check(config: &Config) -> Result<(), ServiceError> {

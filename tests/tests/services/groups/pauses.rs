@@ -5,8 +5,10 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use partisan_proto::endpoint::Network;
+use partisan_proto::processes::behaviour::SystemRequest;
 use partisan_proto::processes::client::{GlobalName, Group};
-use partisan_proto::processes::groups::NAME_PATIENCE;
+use partisan_proto::processes::groups::{GroupServer, NAME_PATIENCE};
+use partisan_proto::types::CallError;
 use partisan_proto::{Config, Contact};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_tokio::{GroupError, LocalCluster, Node};
@@ -132,7 +134,40 @@ fn a_pause_fails_no_first_read_of_an_endpoint() {
         assert_eq!(endpoint.take_outcome(&roster).map(|it| it.map(|all| all.len())), Some(Ok(1)));
         assert_eq!(endpoint.take_outcome(&members), Some(Ok(Vec::new())));
         assert_eq!(endpoint.take_outcome(&values), Some(Ok(Vec::new())));
-        // Only a request about a name has a timeout.
-        assert!(pause > HOUR || endpoint.take_outcome(&holder) == Some(Ok(None)));
+        assert_eq!(endpoint.take_outcome(&holder), Some(Ok(None)));
     }
+}
+
+#[test]
+fn a_read_times_out_if_the_node_runs_and_its_server_does_not_answer() {
+    Sweep::new(0..1).once().run(async |simulation| {
+        let cluster = meet_silent_peer(&simulation).await?;
+        let node = cluster.node(0);
+        let group = node.group("room").await?;
+        node.server(GroupServer::on(node.id())).suspend().await?;
+
+        let began = Instant::now();
+        assert_eq!(group.count().await, Err(GroupError::Request(CallError::Timeout.into())));
+        assert!((5 * SECOND..ms(5_100)).contains(&began.elapsed()), "{:?}", began.elapsed());
+        assert!(node.roster().await.is_err());
+        assert!((14 * SECOND..ms(14_200)).contains(&began.elapsed()), "{:?}", began.elapsed());
+        Outcome::Ok(())
+    });
+}
+
+#[test]
+fn a_read_of_an_endpoint_times_out_if_its_server_does_not_answer() {
+    let mut network = Network::default();
+    let node = network.start(|options| options.config.roster = true).unwrap();
+    let now = network.now();
+    let server = GroupServer::on(network[node].id()).target().clone();
+    let operator = network[node].attach(now, Default::default()).unwrap();
+    let suspend = SystemRequest::Suspend.write().unwrap();
+    network[node].act(now, operator, |cx| cx.call(server.into(), suspend, None)).unwrap();
+
+    let count = network[node].request(now, Group::new("room").unwrap().count());
+    network.run_for(ms(4_999));
+    assert_eq!(network[node].take_outcome(&count), None);
+    network.run_for(ms(1));
+    assert_eq!(network[node].take_outcome(&count), Some(Err(CallError::Timeout.into())));
 }

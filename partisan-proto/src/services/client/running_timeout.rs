@@ -1,0 +1,43 @@
+//! A timeout that does not count a pause of the node.
+//!
+//! The group server holds a first read back for a few seconds, and then answers it. After a pause of the
+//! whole node, that answer and an ordinary timeout would both be due, and the timeout could win. So such a
+//! request counts its time in short steps, and a pause of any length uses up only one of them.
+
+use crate::types::Duration;
+
+/// It is shorter than the margin between the server's longest wait and the shortest timeout.
+const STEP: Duration = Duration::from_millis(250);
+
+/// The time for which the node must still run before a call times out. The driver makes the call
+/// without a timeout, waits for each step in turn, and cancels the call when there is none left.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct RunningTimeout {
+    left: Duration,
+}
+
+impl RunningTimeout {
+    pub(super) const fn new(timeout: Duration) -> Self {
+        Self { left: timeout }
+    }
+
+    /// How long to wait next, from now. `None` if the call has timed out.
+    pub fn next_step(&mut self) -> Option<Duration> {
+        let step = self.left.min(STEP);
+        self.left -= step;
+        (!step.is_zero()).then_some(step)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_steps_add_up_to_the_timeout() {
+        let mut timeout = RunningTimeout::new(2 * STEP + STEP / 2);
+        let steps = [(); 4].map(|()| timeout.next_step());
+        assert_eq!(steps, [Some(STEP), Some(STEP), Some(STEP / 2), None]);
+    }
+}
