@@ -10,8 +10,9 @@
 //! - The server that is sending a long record is its *source*. No other server is asked for that data
 //!   until the next page is overdue. The record's owner becomes the source only with its first page, so that
 //!   one that is cut off does not hold up a server that answers.
-//! - Servers of 0.1.1 send no empty answers. So a server before 0.1.3 gets no barriers, and a request to it counts as
-//!   lost after a backoff. While the release of a silent server is unknown, the barriers ask it for this node's own
+//! - Servers of 0.1.1 send no empty answers, and a record shows only whether its server is older than 0.1.3. So
+//!   none of those gets barriers, and a request to one counts as lost after a backoff.
+//!   While the release of a silent server is unknown, the barriers ask it for this node's own
 //!   heartbeat, which every release sends.
 //!
 //! Answers do not name their requests, so each is matched with the oldest request that it fits. After a loss, that
