@@ -164,7 +164,7 @@ pub struct ConnectionsConfig {
     ///
     /// An [`Endpoint`](crate::endpoint::Endpoint) tries one address at a time, and makes one deliberate
     /// exception so that it reaches a distant peer. After a dial has failed at all addresses, those that
-    /// timed out go last and get at least 3 s, for as long as they need more than this timeout.
+    /// timed out get at least 3 s. That ends when one of them needs less than this timeout, or another connects.
     #[serde(with = "duration_text")]
     pub dial_timeout: Duration,
     /// The timeout for a handshake, counted from the opening of the connection. It also limits how

@@ -1,4 +1,4 @@
-//! The order and the timeouts of the attempts of a dial.
+//! The timeouts of the attempts of a dial.
 //!
 //! An endpoint tries one address at a time, so a long timeout for a dead address would delay the next
 //! one. But a short timeout never reaches a distant peer. So an address first gets the configured
@@ -28,11 +28,9 @@ pub(super) struct Dial {
 }
 
 impl Dial {
-    /// Slow addresses go last, so that their longer timeout delays no other address.
-    pub(super) fn new(addresses: &[Address], timeout: Duration, slow: &SlowAddresses) -> Self {
-        let mut untried = addresses.to_vec();
-        untried.sort_by_key(|address| slow.0.contains(address));
-        Self { timeout, untried: untried.into(), current: None, failed: Vec::new() }
+    pub(super) fn new(addresses: &[Address], timeout: Duration) -> Self {
+        let untried = addresses.iter().cloned().collect();
+        Self { timeout, untried, current: None, failed: Vec::new() }
     }
 
     /// Ends the current attempt as failed, and returns the next address with its deadline.
@@ -101,7 +99,7 @@ mod tests {
     /// Runs a dial, and returns the index and the timeout in seconds of each attempt.
     fn attempts(slow: &mut SlowAddresses, seconds: u64, answers: &[Answer]) -> Vec<(usize, u64)> {
         let addresses = Vec::from_iter((0..answers.len()).map(Network::address));
-        let mut dial = Dial::new(&addresses, Duration::from_secs(seconds), slow);
+        let mut dial = Dial::new(&addresses, Duration::from_secs(seconds));
         let mut now = Instant::ZERO;
         let mut attempts = Vec::new();
         while let Some((address, deadline)) = dial.next_attempt(now, slow) {
@@ -152,11 +150,19 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_address_gets_more_time_after_the_addresses_that_fail_at_once() {
+    fn a_slow_address_gets_more_time_although_another_has_refused() {
         let slow = &mut SlowAddresses::default();
         let answers = [Answer::Accepts(1_400), Answer::Refuses(0)];
         assert_eq!(attempts(slow, 1, &answers), [(0, 1), (1, 1)]);
-        assert_eq!(attempts(slow, 1, &answers), [(1, 1), (0, 3)]);
+        assert_eq!(attempts(slow, 1, &answers), [(0, 3)]);
+    }
+
+    #[test]
+    fn an_outage_does_not_change_the_order_of_the_addresses() {
+        let slow = &mut SlowAddresses::default();
+        attempts(slow, 1, &[SILENT, Answer::Refuses(0)]);
+        let dials = [(); 2].map(|()| attempts(slow, 1, &[Answer::Accepts(1); 2]));
+        assert_eq!(dials, [[(0, 3)], [(0, 1)]]);
     }
 
     #[test]

@@ -179,7 +179,7 @@ impl Endpoint {
     }
 
     pub(super) fn dial(&mut self, id: ConnectionId, addresses: &[Address], timeout: Duration) {
-        let phase = Phase::Dialing(Box::new(Dial::new(addresses, timeout, &self.slow_addresses)));
+        let phase = Phase::Dialing(Box::new(Dial::new(addresses, timeout)));
         self.connections.insert(id, Connection::new(self.now, phase, self.limits.queue));
         // This error is reported only if there is no address to try.
         self.dial_next(id, OpenError::NoAddress);
