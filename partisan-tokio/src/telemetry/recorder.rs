@@ -31,8 +31,8 @@ impl Node {
     ///
     /// The label `node` separates the nodes of one program. If a node restarts under the same name,
     /// its counters and histograms continue, because its calls add the increase since the previous
-    /// one. A gauge that the node no longer has, such as that of its peers once it is alone, becomes 0.
-    /// A stopped node does not overwrite the gauges of its successor.
+    /// one. A gauge that the node no longer has, such as that of its peers once it is alone, becomes 0,
+    /// or NaN if it is a timestamp. A stopped node does not overwrite the gauges of its successor.
     ///
     /// ```
     /// # async fn doc(node: partisan_tokio::Node) {
@@ -129,7 +129,10 @@ impl Node {
         // A sample is incomplete if the event loop has not responded.
         if sample.status.is_some() {
             let missing = std::mem::take(&mut gauges.keys).into_iter();
-            missing.filter(|key| !values.contains_key(key)).for_each(|key| set(&key, 0.0));
+            for key in missing.filter(|key| !values.contains_key(key)) {
+                // A certificate's expiry of 0 would raise an alert.
+                set(&key, if key.name().ends_with("_timestamp_seconds") { f64::NAN } else { 0.0 });
+            }
         }
         for (key, value) in values {
             set(&key, value);
