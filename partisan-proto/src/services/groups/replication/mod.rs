@@ -2,8 +2,8 @@
 //!
 //! Each node broadcasts the changes of its own record, and its members' values. This machine fetches what those
 //! broadcasts have missed, and answers the same requests of other servers. An answer is at most one *page*: 1,024
-//! changes or 32 KiB of values. On a slow link it can be queued for seconds, so **no timer repeats a request whose
-//! page may still arrive**.
+//! changes or 32 KiB of values. On a slow link it can be queued for seconds, so **a request is not repeated while its
+//! page may still arrive**, apart from the exceptions below.
 //!
 //! [`Replication::handle`] takes one [`Input`], and appends [`Output`]s to a [`Context`]. The
 //! [server](super::replicating) runs the timers, sends the messages, and applies changes to the [`Records`].
@@ -19,12 +19,12 @@
 //! | 3 | requested | A page brings progress, and more is missing. | Ask the same server for the next page. It becomes the *source*. | requested |
 //! | 4 | requested | A page brings the rest. | | complete |
 //! | 5 | requested | An answer brings no progress. | Back off for 100 ms, and 50 ms longer with each attempt, up to 2 s. | missing |
-//! | 6 | requested | The backoff passes without an answer. | Send that server a *barrier*: a request for nothing. | late |
+//! | 6 | requested | The same backoff, counted from the request, passes without an answer. | Send that server a *barrier*: a request for nothing. | late |
 //! | 7 | late | The page arrives. | As in rows 3 to 5. | |
 //! | 8 | late | The barrier's answer arrives first. Answers are FIFO, so the page was lost. | Ask again. | requested |
 //! | 9 | late | Nothing arrives. | Repeat only the barrier, every 0.1 to 2 s. | late |
 //! | 10 | late | It is another server's turn, and there is no source or its page is *overdue*. | Ask that server too. The one whose page arrives first continues. | requested |
-//! | 11 | requested or late | The server's session ends or begins, or its oldest request is 60 s old. | Forget the requests to it. | missing |
+//! | 11 | requested or late | The server's session ends or begins, or its oldest request is about a minute old. | Forget the requests to it. | missing |
 //!
 //! - While there is a source, no other server is asked for the same data. Its page is overdue after three times
 //!   what its last answer took, but at least 1 s and at most 30 s.
