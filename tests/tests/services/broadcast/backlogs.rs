@@ -1,5 +1,6 @@
 //! A node that lacks a backlog gets it about once, and soon if any of its neighbors is fast.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use partisan_proto::Config;
@@ -17,6 +18,10 @@ const LATENCY: Duration = ms(30);
 const ROUND_TRIP: Duration = ms(60);
 /// How long a request waits for its reply at most, before the neighbor has ever replied.
 const TIMEOUT: Duration = ms(250);
+/// The holder that the joiner asks first.
+const FIRST_ASKED: usize = 1;
+/// From about this age on, a probe comes too late for caches that keep a backlog for 20 s.
+const LAST_CHANCE: Duration = ms(23_000);
 
 /// The holders of a backlog, and a node that has just connected to all of them.
 struct Scene {
@@ -26,7 +31,16 @@ struct Scene {
 impl Scene {
     /// The backlog is sent at an even pace over one second, and is `age` older when the last node joins.
     async fn start(simulation: &Simulation, age: Duration) -> Outcome<Self> {
-        let config: Config = serde_json::from_str(r#"{"manager": {"static": {}}}"#)?;
+        Self::with_cache_age(simulation, Config::default().broadcast.cache.age, age).await
+    }
+
+    async fn with_cache_age(
+        simulation: &Simulation,
+        max: Duration,
+        age: Duration,
+    ) -> Outcome<Self> {
+        let mut config: Config = serde_json::from_str(r#"{"manager": {"static": {}}}"#)?;
+        config.broadcast.cache.age = max;
         _ = simulation.network().clone().latency(LATENCY, LATENCY);
         let cluster = start_unjoined(simulation, HOLDERS + 2, config).await?;
         for holder in 1..HOLDERS {
@@ -98,7 +112,7 @@ fn a_dead_first_neighbor_costs_one_timeout_and_the_round_trip_of_a_probe() {
 
 #[test]
 fn a_fast_neighbor_takes_over_from_a_slow_one() {
-    for speed in tier::pick(&[12_000][..], &[2_000, 12_000, 25_000]) {
+    for speed in tier::pick(&[200_000][..], &[2_000, 12_000, 25_000, 100_000, 200_000]) {
         let (healthy, slow) = repair_times(|simulation, holder, joiner| {
             let limit = Some(*speed);
             simulation.network().limit_region_bandwidth(&[holder.id()], &[joiner.id()], limit);
@@ -134,4 +148,26 @@ fn a_slow_link_loses_nothing_of_a_backlog_that_is_about_to_expire() {
         assert_eq!(scene.received(), COUNT);
         Ok(())
     });
+}
+
+/// One of the runs has the caches expire between the probe and the request for the rest.
+#[test]
+fn a_backlog_does_not_expire_after_its_probe() {
+    let probed_runs = AtomicUsize::new(0);
+    for delay in (0..4).map(|step| ms(40 * step)) {
+        Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+            let scene =
+                Scene::with_cache_age(&simulation, 20 * SECOND, LAST_CHANCE + delay).await?;
+            scene.until_requested().await;
+            simulation.network().crash(scene.cluster.node(FIRST_ASKED).id());
+            pass(5 * SECOND).await;
+
+            // The oldest message has expired one cleanup earlier.
+            let received = scene.received();
+            assert!(received == 0 || received == COUNT - 1, "{received} after {delay:?}");
+            probed_runs.fetch_add(usize::from(received > 0), Ordering::Relaxed);
+            Ok(())
+        });
+    }
+    assert!((1..4).contains(&probed_runs.into_inner()), "the runs must span the expiry");
 }

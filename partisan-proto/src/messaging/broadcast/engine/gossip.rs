@@ -135,7 +135,7 @@ impl Engine {
         self.trees.remove_older_trees(last.origin);
         let path = path(&self.trees, &self.flow, last.origin);
         let Expected { holders, shortest, is_from_anti_entropy } =
-            self.repair.on_arrived(cx, self.log.seen(), path, from, message, last.sequence);
+            self.repair.on_arrived(cx, self.log.seen(), path, from, run);
         // History and the messages of a supplier say nothing about the tree.
         if is_link && path.supplier.is_none() && !self.log.seen().is_history(last) {
             self.trees.on_new_message(cx, from, message, shortest);
@@ -167,13 +167,7 @@ impl Engine {
         let id = run[0].id;
         check_repeated(cx, &self.log, from, run);
         cx.counters.duplicates += message_count(run) as u64;
-        self.repair.on_duplicate(
-            cx,
-            from,
-            id,
-            message_count(run) as u64,
-            self.trees.has_own(id.origin),
-        );
+        self.repair.on_duplicate(cx, from, run, self.trees.has_own(id.origin));
 
         // With a supplier, these were in flight when it took over. Only a PRUNE stops an older node.
         let has_supplier = self.flow.windows().supplier(id.origin).is_some();

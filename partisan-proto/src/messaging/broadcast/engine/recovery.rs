@@ -5,7 +5,7 @@ use crate::interface::Notification;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::links::{Links, has_flow_control, is_draining};
 use crate::messaging::broadcast::log::{Loss, Overflow};
-use crate::messaging::broadcast::repair::{Decision, exchange_holdings, send_holdings};
+use crate::messaging::broadcast::repair::{Decision, MIN_PROBE, exchange_holdings, send_holdings};
 use crate::messaging::broadcast::run::numbers_in;
 use crate::types::log::debug;
 use crate::types::{HandlerId, Instance, MessageId, NodeId};
@@ -69,6 +69,11 @@ impl Engine {
     fn on_graft(&mut self, cx: &mut Env<'_>, from: NodeId, graft: &Graft) {
         if let Some(tree) = graft.tree.filter(|_| !is_draining(cx, from)) {
             self.trees.on_graft(cx, from, tree);
+        }
+
+        // If this is a probe, the request for the rest of the backlog follows.
+        if graft.wanted.len() >= MIN_PROBE {
+            self.log.cache_mut().defer_expiry(cx.now + cx.config.broadcast.max_graft_timeout);
         }
 
         let own = matches!(graft.tree, Some(TreeId::Own(_)));

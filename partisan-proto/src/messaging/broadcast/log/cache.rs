@@ -20,7 +20,7 @@ use bytes::Bytes;
 use crate::config::CacheConfig;
 use crate::messaging::broadcast::run::{Run, follows, id_after, last_id};
 use crate::types::ordered::OrderedMap;
-use crate::types::{HandlerId, Instance, Instant, MessageId, NodeId};
+use crate::types::{Duration, HandlerId, Instance, Instant, MessageId, NodeId};
 use crate::wire::{BatchBuilder, BatchCursor, BroadcastMessage, MAX_BATCH_MESSAGES, Range};
 
 /// Payloads below this size, in bytes, are copied before they are cached, because a slice would
@@ -44,6 +44,8 @@ pub(crate) struct Cache {
     /// The number and the size of the messages in `order`.
     messages: usize,
     bytes: usize,
+    /// Until when a neighbor may request the rest of a backlog.
+    deferred_until: Option<Instant>,
 }
 
 /// The pinned messages of one origin.
@@ -230,9 +232,17 @@ impl Cache {
 
     /// Removes messages that have reached the age limit.
     pub(crate) fn expire(&mut self, now: Instant, config: &CacheConfig) {
-        while self.order.front().is_some_and(|(at, _)| now.since(*at) >= config.age) {
+        let is_deferred = self.deferred_until.is_some_and(|until| now < until);
+        let grace = if is_deferred { config.age / 4 } else { Duration::ZERO };
+        let max_age = config.age.saturating_add(grace);
+        while self.order.front().is_some_and(|(at, _)| now.since(*at) >= max_age) {
             self.evict_oldest();
         }
+    }
+
+    /// Raises the age limit by one cleanup interval for a while, so that what is cached now stays.
+    pub(crate) const fn defer_expiry(&mut self, until: Instant) {
+        self.deferred_until = Some(until);
     }
 
     /// Evicts the entries whose last message is too old, whenever they arrived.
@@ -619,7 +629,6 @@ impl Hash for Cache {
 mod tests {
     use super::*;
     use crate::messaging::broadcast::tests::net;
-    use crate::types::Duration;
     use alloc::vec;
 
     /// A run of one message.

@@ -21,6 +21,7 @@ mod requests;
 mod tests;
 
 pub(super) use exchange::{Exchanges, exchange_holdings, send_holdings};
+pub(super) use probes::MIN_PROBE;
 pub(super) use requests::Expected;
 
 use alloc::vec::Vec;
@@ -53,6 +54,8 @@ pub(crate) struct Repair {
 #[derive(Debug, Default, Hash)]
 struct Source {
     round_trip: Option<Duration>,
+    /// The shortest so far, which includes the least queueing.
+    min_round_trip: Option<Duration>,
     /// How long requested messages take to arrive. This is longer than the round trip if the
     /// connection is saturated.
     reply_delay: DelayEstimator,
@@ -60,9 +63,11 @@ struct Source {
     offers: usize,
     /// The bytes of application broadcasts that have arrived from it.
     arrived: u64,
-    /// How many messages it has sent on request or as duplicates, and when it last did.
+    /// How many messages and bytes it has sent on request or as duplicates.
     replies: u64,
-    replied_at: Option<Instant>,
+    reply_bytes: u64,
+    /// When it last did, and how many bytes that were.
+    last_reply: Option<(Instant, u64)>,
     /// The longest recent pause between two of them. On a crowded link that is many round trips.
     reply_pause: Duration,
 }
@@ -163,6 +168,7 @@ impl Repair {
     pub(crate) fn on_round_trip(&mut self, node: NodeId, span: Duration) {
         if let Some(source) = self.sources.get_mut(&node) {
             source.round_trip = Some(span);
+            source.min_round_trip = Some(source.min_round_trip.map_or(span, |min| min.min(span)));
         }
     }
 

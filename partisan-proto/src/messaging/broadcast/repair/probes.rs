@@ -4,24 +4,27 @@
 //! the next one for the same backlog only makes it later. So while a neighbor *owes* the first missing
 //! message, the others are asked in turn for the start of the backlog only. One that sends this probe
 //! clearly faster than the debtors send their replies is asked for the rest, one round trip later than
-//! without a probe. A dead debtor sends nothing, so any answer beats it. A live one is kept only if it
-//! sends half a probe in the time of the probe: on a fast link, its backlog then ends within 32 round trips.
+//! without a probe. A dead debtor sends nothing, so any answer beats it.
 //!
-//! Replies count for all origins together, because one origin's backlog waits behind the others'. Busy
-//! origins need no probes: a supplier drops its queue when it is replaced.
+//! Replies count for all origins together, because one origin's backlog waits behind the others'. A
+//! supplier owes nothing, because it drops its queue when it is replaced. But a backlog that arrives makes
+//! its origin look busy, so a debtor is not replaced by a supplier without a probe either.
 
 use super::missing::{Gap, Offer};
 use super::{Repair, Source};
+use crate::interface::Change;
 use crate::messaging::broadcast::env::Env;
+use crate::messaging::broadcast::run::{Run, last_id, message_count};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instance, Instant, NodeId};
 
-/// A probe is for one in this many messages, so that even a dozen neighbors send less than one more copy.
+/// A neighbor's first probe is for one in this many messages, so that even a dozen neighbors send less than
+/// one more copy. Later ones are as short as possible, because their number grows with the transfer's time.
 const PROBE_DIVISOR: usize = 16;
 /// The fewest messages of a probe. A backlog this short is not worth a second round trip.
-const MIN_PROBE: usize = 4;
-/// How many times faster than the debtors a neighbor must be.
-const MIN_SPEEDUP: u64 = 2;
+pub(crate) const MIN_PROBE: usize = 4;
+/// How many times faster than the debtors a neighbor must be. Short probes on a shared link are noisy.
+const MIN_SPEEDUP: u32 = 4;
 
 /// The state of the last probe of a neighbor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,31 +34,46 @@ pub(super) enum Probe {
     /// It was asked for the messages up to `last`. The replies are those that had arrived by then.
     Running {
         last: u64,
+        length: u64,
+        since: Instant,
         replies: Replies,
     },
     Slower,
     Faster,
 }
 
-/// How many requested messages have arrived from a neighbor, and from the debtors that it competes with.
+/// What has arrived on request from a neighbor, and from the debtors that it competes with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Replies {
-    own: u64,
-    debtors: u64,
+    own_messages: u64,
+    own_bytes: u64,
+    debtors_bytes: u64,
 }
 
 impl Repair {
-    /// Counts messages that a neighbor has sent on request.
-    pub(super) fn on_replies(&mut self, cx: &Env<'_>, from: NodeId, count: u64) {
+    /// Counts messages that a neighbor has sent on request. They may be duplicates, because a probe
+    /// competes with the debtors for the same messages.
+    pub(super) fn on_reply(&mut self, cx: &Env<'_>, from: NodeId, run: &Run) {
         let Some(source) = self.sources.get_mut(&from) else { return };
-        source.replies += count;
-        let pause = source.replied_at.replace(cx.now).map(|before| cx.now.since(before));
+        let bytes = run.iter().map(|message| message.frame_len() as u64).sum();
+        source.replies += message_count(run) as u64;
+        source.reply_bytes += bytes;
+
+        let pause = source.last_reply.replace((cx.now, bytes)).map(|(at, _)| cx.now.since(at));
         source.reply_pause = match pause {
             Some(pause) if pause < cx.config.broadcast.max_graft_timeout => {
                 pause.max(source.reply_pause.saturating_sub(pause / 8))
             }
             _ => Duration::ZERO,
         };
+        self.on_answered(cx, from, run[0].id.origin, (run[0].id.sequence, last_id(run).sequence));
+    }
+
+    /// From when a neighbor counts as no longer replying, and the bytes of its last reply.
+    fn last_reply(&self, cx: &Env<'_>, node: NodeId) -> Option<(Instant, u64)> {
+        let source = self.sources.get(&node)?;
+        let (at, bytes) = source.last_reply?;
+        Some((at + self.reply_timeout(cx, node, 1).max(source.reply_pause * 3), bytes))
     }
 
     /// Until when to ask nobody for the messages from `first` on, if `next` has had its turn already and a
@@ -72,12 +90,8 @@ impl Repair {
             .iter()
             .find(|it| it.node == next && (it.owes(first) || it.probe != Probe::Untried))?;
 
-        let silent_at = |offer: &Offer| {
-            let source = self.sources.get(&offer.node)?;
-            let timeout = self.reply_timeout(cx, offer.node, 1).max(source.reply_pause * 3);
-            Some(source.replied_at? + timeout)
-        };
-        let silent_at = offers.iter().filter(|it| it.owes(first)).filter_map(silent_at).max()?;
+        let debtors = offers.iter().filter(|it| it.owes(first));
+        let (silent_at, _) = debtors.filter_map(|it| self.last_reply(cx, it.node)).max()?;
         let asked_at = offers.iter().filter_map(|offer| offer.asked_at).max()?;
         Some(silent_at.min(asked_at + cx.config.broadcast.max_graft_timeout))
             .filter(|at| cx.now < *at)
@@ -91,10 +105,9 @@ impl Repair {
         origin: Instance,
         (first, last): (u64, u64),
     ) {
-        let Some(gap) = self.missing.get_mut(origin) else { return };
-        let Some(Probe::Running { last: end, replies: before }) =
-            gap.offer(from).map(|it| it.probe)
-        else {
+        let Some(gap) = self.missing.get(origin) else { return };
+        let Some(offer) = gap.offers.iter().find(|offer| offer.node == from) else { return };
+        let Probe::Running { last: end, length, since, replies: before } = offer.probe else {
             return;
         };
         if !(first..=last).contains(&end) {
@@ -102,8 +115,23 @@ impl Repair {
         }
 
         let now = count_replies(&self.sources, gap, from);
-        let debtors = now.debtors.saturating_sub(before.debtors);
-        let is_faster = now.own.saturating_sub(before.own) >= MIN_SPEEDUP * debtors;
+        let own = now.own_bytes.saturating_sub(before.own_bytes);
+        // A short probe fits between two replies, so the next one counts too.
+        let last_replies = gap.rivals_of(from).filter_map(|node| self.last_reply(cx, node));
+        let in_flight: u64 = last_replies.filter(|(until, _)| cx.now < *until).map(|it| it.1).sum();
+        let debtors = now.debtors_bytes.saturating_sub(before.debtors_bytes) + in_flight;
+
+        // The debtors have been sending all the time, but the probe spent a round trip on its way.
+        let elapsed = cx.now.since(since);
+        let round_trip = self.sources.get(&from).and_then(|source| source.min_round_trip);
+        let transfer = elapsed.saturating_sub(round_trip.unwrap_or_default());
+        let has_higher_rate = u128::from(own) * elapsed.as_micros()
+            >= u128::from(debtors) * (transfer * MIN_SPEEDUP).as_micros();
+        // A debtor that has sent more than the probe is still working on earlier requests.
+        let has_queue = offer.requested >= end && now.own_messages > before.own_messages + length;
+        let is_faster = has_higher_rate && !has_queue;
+
+        let Some(gap) = self.missing.get_mut(origin) else { return };
         let Some(offer) = gap.offer(from) else { return };
         offer.probe = if is_faster { Probe::Faster } else { Probe::Slower };
         if is_faster {
@@ -116,6 +144,12 @@ impl Repair {
 }
 
 impl Gap {
+    /// The debtors with which a neighbor's probe is compared.
+    fn rivals_of(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
+        let debtors = self.offers.iter().filter(|offer| offer.requested > 0);
+        debtors.map(|offer| offer.node).filter(move |debtor| *debtor != node)
+    }
+
     /// Whether a neighbor was asked for the whole backlog that begins with this message.
     pub(super) fn is_owed(&self, first: u64) -> bool {
         self.offers.iter().any(|offer| offer.owes(first))
@@ -136,6 +170,7 @@ impl Gap {
     /// for a probe.
     pub(super) fn on_request(
         &mut self,
+        cx: &mut Env<'_>,
         sources: &OrderedMap<NodeId, Source>,
         node: NodeId,
         wanted: &[u64],
@@ -147,24 +182,46 @@ impl Gap {
 
         let replies = count_replies(sources, self, node);
         let Some(offer) = self.offer(node) else { return 0 };
-        let length = (wanted.len() / PROBE_DIVISOR).max(MIN_PROBE);
-        if is_probe && length < wanted.len() {
-            offer.probe = Probe::Running { last: wanted[length - 1], replies };
-            return length;
+        if is_probe && wanted.len() > MIN_PROBE {
+            return offer.start_probe(cx.now, wanted, replies);
         }
         offer.requested = wanted.last().copied().unwrap_or_default();
+
+        // A probe is judged by its round trip, which must be measured before the backlog fills the link.
+        for &Offer { node, .. } in self.offers.iter().filter(|_| wanted.len() > MIN_PROBE) {
+            if sources.get(&node).is_some_and(|source| source.round_trip.is_none()) {
+                cx.change(Change::Measure { node });
+            }
+        }
         wanted.len()
     }
 }
 
 impl Offer {
+    /// Starts a probe or repeats an unanswered one. Returns for how many of the `wanted` messages it is.
+    fn start_probe(&mut self, since: Instant, wanted: &[u64], replies: Replies) -> usize {
+        let length = match self.probe {
+            Probe::Running { last, .. } if wanted.contains(&last) => {
+                return wanted.partition_point(|it| *it <= last);
+            }
+            Probe::Untried if self.requested == 0 => (wanted.len() / PROBE_DIVISOR).max(MIN_PROBE),
+            _ => MIN_PROBE,
+        };
+        let last = wanted[length - 1];
+        self.probe = Probe::Running { last, length: length as u64, since, replies };
+        length
+    }
+
     fn owes(&self, sequence: u64) -> bool {
         sequence <= self.requested && self.numbers.contains(sequence)
     }
 }
 
 fn count_replies(sources: &OrderedMap<NodeId, Source>, gap: &Gap, node: NodeId) -> Replies {
-    let replies = |node| sources.get(&node).map_or(0, |source| source.replies);
-    let debtors = gap.offers.iter().filter(|offer| offer.node != node && offer.requested > 0);
-    Replies { own: replies(node), debtors: debtors.map(|offer| replies(offer.node)).sum() }
+    let bytes = |node| sources.get(&node).map_or(0, |source| source.reply_bytes);
+    Replies {
+        own_messages: sources.get(&node).map_or(0, |source| source.replies),
+        own_bytes: bytes(node),
+        debtors_bytes: gap.rivals_of(node).map(bytes).sum(),
+    }
 }

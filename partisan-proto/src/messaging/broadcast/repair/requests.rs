@@ -24,10 +24,11 @@ use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::flow::Supplier;
 use crate::messaging::broadcast::links::has_flow_control;
 use crate::messaging::broadcast::log::Seen;
+use crate::messaging::broadcast::run::{Run, last_id};
 use crate::types::planted::Bug;
 use crate::types::ranges::Ranges;
 use crate::types::{Bounded, Duration, Instance, Instant, MessageId, NodeId};
-use crate::wire::{BroadcastMessage, Graft, MAX_ANNOUNCED, PlumtreeMessage, TreeId, Wanted};
+use crate::wire::{Graft, MAX_ANNOUNCED, PlumtreeMessage, TreeId, Wanted};
 
 /// The minimum timeout for the reply to a GRAFT.
 const MIN_WAIT: Duration = Duration::from_millis(20);
@@ -164,20 +165,24 @@ impl Repair {
         }
     }
 
-    /// Updates the gap of an origin whose messages from `first` to `last` have just arrived.
+    /// Updates the gap of an origin whose messages have just arrived.
     pub(crate) fn on_arrived(
         &mut self,
         cx: &mut Env<'_>,
         seen: &Seen,
         path: Path<'_>,
         from: NodeId,
-        first: &BroadcastMessage,
-        last: u64,
+        run: &Run,
     ) -> Expected {
+        let first = &run[0];
+        let last = last_id(run).sequence;
         let MessageId { origin, sequence } = first.id;
         let mut expected = Expected::default();
         self.missing.remove_subjects(origin, (sequence, last));
-        self.check_reply(cx, from, origin, (sequence, last));
+        let offer = self.missing.get_mut(origin).and_then(|gap| gap.offer(from));
+        if offer.is_some_and(|offer| offer.asked_at.is_some()) {
+            self.on_reply(cx, from, run);
+        }
         let Some(gap) = self.missing.get_mut(origin) else { return expected };
         for offer in
             gap.offers.iter().filter(|it| it.numbers.missing(sequence, last).next().is_none())
@@ -242,30 +247,10 @@ impl Repair {
         expected
     }
 
-    /// Counts new messages as a reply if their sender was asked for them.
-    fn check_reply(&mut self, cx: &Env<'_>, from: NodeId, origin: Instance, run: (u64, u64)) {
-        let (first, last) = run;
-        let offer = self.missing.get_mut(origin).and_then(|gap| gap.offer(from));
-        let Some(offer) = offer.filter(|offer| offer.asked_at.is_some()) else { return };
-        // A reply that goes beyond a probe belongs to an earlier request.
-        if matches!(offer.probe, Probe::Running { last: end, .. } if end < last) {
-            offer.probe = Probe::Slower;
-        }
-        self.on_replies(cx, from, last - first + 1);
-        self.on_answered(cx, from, origin, run);
-    }
-
     /// Updates the delay estimate when a late eager push duplicates a requested message.
-    pub(crate) fn on_duplicate(
-        &mut self,
-        cx: &mut Env<'_>,
-        from: NodeId,
-        id: MessageId,
-        count: u64,
-        own: bool,
-    ) {
-        self.on_replies(cx, from, count);
-        if let Some(since) = self.recent.take(id, from) {
+    pub(crate) fn on_duplicate(&mut self, cx: &mut Env<'_>, from: NodeId, run: &Run, own: bool) {
+        self.on_reply(cx, from, run);
+        if let Some(since) = self.recent.take(run[0].id, from) {
             self.eager_delays[usize::from(own)].add_sample(cx.now.since(since));
             cx.counters.spurious_grafts += 1;
         }
@@ -445,8 +430,7 @@ impl Repair {
         extent: Extent,
     ) -> Option<Decision> {
         let gap = self.missing.get_mut(path.origin)?;
-        let is_busy = path.is_busy || gap.offer(node)?.is_busy;
-        if is_busy || !gap.is_owed(first) {
+        if !gap.is_owed(first) {
             return self.request(cx, seen, path, node, extent);
         }
 
@@ -519,6 +503,9 @@ impl Repair {
         // an older one does not say whether the origin is busy, and much may be in flight on the tree.
         let is_current = has_flow_control(cx.routes, node);
         let is_busy = is_current && (offer.is_busy || path.is_busy);
+        // The probe of a busy origin changes neither its tree nor its supplier.
+        let route = offer.route.filter(|_| !is_busy);
+        let is_busy = is_busy && extent != Extent::Probe;
         let limit = if is_current { u64::MAX } else { wait.last.max(offer.numbers.first_from(0)?) };
         let arrived = seen.numbers(origin);
         let wanted =
@@ -532,13 +519,18 @@ impl Repair {
             rest.remove_all(arrived);
         }
 
-        let route = offer.route;
         let numbers: Ranges = named.iter().map(|it| (*it, *it)).chain(rest.iter()).collect();
         let awaited = (*named.first()?, wait.last.max(numbers.last()?));
         if is_busy {
             gap.offers.iter_mut().for_each(|offer| offer.requested = 0);
         } else {
-            named.truncate(gap.on_request(&self.sources, node, &named, extent == Extent::Probe));
+            named.truncate(gap.on_request(
+                cx,
+                &self.sources,
+                node,
+                &named,
+                extent == Extent::Probe,
+            ));
         }
         let count = rest.count().saturating_add(named.len() as u64);
         cx.counters.grafts = cx.counters.grafts.saturating_add(count);

@@ -61,7 +61,7 @@ impl Receiver {
         let message = message(7, sequence);
         _ = self.seen.insert(cx, message.id, sequence, None);
         self.repair.expect_up_to(cx, &mut self.seen, from, message.id);
-        self.repair.on_arrived(cx, &self.seen, path(&self.trees), from, &message, sequence);
+        self.repair.on_arrived(cx, &self.seen, path(&self.trees), from, &[message.into()]);
     }
 
     /// Lets the timer expire until there is a decision.
@@ -200,11 +200,15 @@ fn graft(node: NodeId, numbers: core::ops::RangeInclusive<u64>) -> Option<Decisi
 }
 
 #[test]
-fn a_probe_wins_only_if_it_is_twice_as_fast_as_the_first_reply() {
-    for (by_first, is_faster) in [(2, true), (3, false)] {
+fn a_probe_wins_only_if_its_rate_after_the_round_trip_is_far_higher() {
+    for (round_trip, is_faster) in [(95, true), (50, false)] {
         let (mut receiver, [first, second, third]) = probing();
-        (1..=by_first).for_each(|sequence| receiver.arrive(first, sequence));
-        (by_first + 1..=6).for_each(|sequence| receiver.arrive(second, sequence));
+        receiver.repair.on_round_trip(second, Duration::from_millis(round_trip));
+        // A later sample includes queueing.
+        receiver.repair.on_round_trip(second, Duration::from_millis(100));
+        receiver.solo.pass(Duration::from_millis(100));
+        (1..=3).for_each(|sequence| receiver.arrive(first, sequence));
+        (4..=6).for_each(|sequence| receiver.arrive(second, sequence));
         let expected = if is_faster { graft(second, 7..=96) } else { graft(third, 7..=11) };
         assert_eq!(receiver.decide(), expected);
     }

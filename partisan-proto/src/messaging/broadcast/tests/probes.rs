@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::net::{Net, ms, plumtree};
+use crate::messaging::broadcast::repair::MIN_PROBE;
 use crate::types::{Duration, MessageId};
 use crate::wire::{FEATURE_FLOW, Frame, PlumtreeMessage};
 
@@ -84,7 +85,8 @@ fn silent_neighbors_get_only_probes_until_one_answers() {
     let mut scene = Scene::new(&[]);
     scene.net.filter = Box::new(|_, _, frame| !matches!(frame, Frame::Broadcast(_)));
     for _ in 0..2 * HOLDERS.len() {
-        assert_eq!(scene.next_request().1, PROBE);
+        let (node, count) = scene.next_request();
+        assert_eq!(count, if node == scene.first { MIN_PROBE } else { PROBE });
     }
 
     scene.net.filter = Box::new(|_, _, _| true);
