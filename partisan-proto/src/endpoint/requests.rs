@@ -69,8 +69,14 @@ impl Requests {
     }
 
     /// Begins the next step of a call's running timeout. Returns `false` if there is none left.
-    fn begin_step(&mut self, now: Instant, number: u64, mut timeout: RunningTimeout) -> bool {
-        let Some(step) = timeout.next_step() else { return false };
+    fn begin_step(
+        &mut self,
+        now: Instant,
+        late: Duration,
+        number: u64,
+        mut timeout: RunningTimeout,
+    ) -> bool {
+        let Some(step) = timeout.next_step(late) else { return false };
         self.timeouts.insert(number, (now + step, timeout));
         self.steps.insert((now + step, number));
         true
@@ -301,10 +307,10 @@ impl Endpoint {
 
     /// Advances the running timeouts whose step has ended, and fails the calls that have none left.
     pub(super) fn expire_requests(&mut self) {
-        while let Some(&(_, number)) = self.requests.steps.first().filter(|(at, _)| *at <= self.now)
+        while let Some(&(at, number)) = self.requests.steps.first().filter(|(at, _)| *at <= self.now)
             && let Some(timeout) = self.requests.end_step(number)
         {
-            if !self.requests.begin_step(self.now, number, timeout) {
+            if !self.requests.begin_step(self.now, self.now.since(at), number, timeout) {
                 // If this fails, the call ends with its server, and its answer is ignored.
                 _ = self.act_as_caller(|cx| cx.abandon(number));
                 self.on_answer(number, Err(CallError::Timeout));
@@ -404,7 +410,7 @@ impl Endpoint {
             Ok(number) => {
                 self.requests.open.insert(number, open);
                 if let Some(timeout) = running {
-                    self.requests.begin_step(self.now, number, timeout);
+                    self.requests.begin_step(self.now, Duration::ZERO, number, timeout);
                 }
             }
             Err(error) => {

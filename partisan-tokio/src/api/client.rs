@@ -83,8 +83,11 @@ impl Node {
         // A task of the node counts the steps, because the caller may have no timers, and a
         // simulated pause may not stop it. Dropping the set ends that task.
         let steps = self.driver.machine.task(TaskKind::Node, async move {
-            while let Some(step) = timeout.next_step() {
-                tokio::time::sleep(step).await;
+            let mut late = Duration::ZERO;
+            while let Some(step) = timeout.next_step(late) {
+                let end = tokio::time::Instant::now() + step;
+                tokio::time::sleep_until(end).await;
+                late = end.elapsed();
             }
         });
         let mut timer = JoinSet::new();

@@ -2,7 +2,8 @@
 //!
 //! The group server holds a first read back for a few seconds, and then answers it. After a pause of the
 //! whole node, that answer and an ordinary timeout would both be due, and the timeout could win. So such a
-//! request counts its time in short steps, and a pause of any length uses up only one of them.
+//! request counts its time in short steps, and a pause of any length uses up only one of them. A
+//! driver that is less than a step late is running, so that delay counts.
 
 use crate::types::Duration;
 
@@ -22,8 +23,11 @@ impl RunningTimeout {
         Self { left: timeout }
     }
 
-    /// How long to wait next, from now. `None` if the call has timed out.
-    pub fn next_step(&mut self) -> Option<Duration> {
+    /// How long to wait next, from now, if the last step ended `late` ago. `None` if the call has timed out.
+    pub fn next_step(&mut self, late: Duration) -> Option<Duration> {
+        if late < STEP {
+            self.left = self.left.saturating_sub(late);
+        }
         let step = self.left.min(STEP);
         self.left -= step;
         (!step.is_zero()).then_some(step)
@@ -37,7 +41,15 @@ mod tests {
     #[test]
     fn the_steps_add_up_to_the_timeout() {
         let mut timeout = RunningTimeout::new(2 * STEP + STEP / 2);
-        let steps = [(); 4].map(|()| timeout.next_step());
+        let steps = [(); 4].map(|()| timeout.next_step(Duration::ZERO));
         assert_eq!(steps, [Some(STEP), Some(STEP), Some(STEP / 2), None]);
+    }
+
+    #[test]
+    fn a_late_turn_counts_and_a_pause_does_not() {
+        let mut timeout = RunningTimeout::new(3 * STEP);
+        let steps = [Duration::ZERO, 100 * STEP, STEP / 4, Duration::ZERO];
+        let steps = steps.map(|late| timeout.next_step(late));
+        assert_eq!(steps, [Some(STEP), Some(STEP), Some(STEP * 3 / 4), None]);
     }
 }

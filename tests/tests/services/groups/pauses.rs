@@ -155,19 +155,39 @@ fn a_read_times_out_if_the_node_runs_and_its_server_does_not_answer() {
     });
 }
 
-#[test]
-fn a_read_of_an_endpoint_times_out_if_its_server_does_not_answer() {
-    let mut network = Network::default();
+/// Starts an endpoint whose group server does not answer.
+fn start_suspended(network: &mut Network) -> usize {
     let node = network.start(|options| options.config.roster = true).unwrap();
     let now = network.now();
     let server = GroupServer::on(network[node].id()).target().clone();
     let operator = network[node].attach(now, Default::default()).unwrap();
     let suspend = SystemRequest::Suspend.write().unwrap();
     network[node].act(now, operator, |cx| cx.call(server.into(), suspend, None)).unwrap();
+    node
+}
 
+#[test]
+fn a_read_of_an_endpoint_times_out_if_its_server_does_not_answer() {
+    let mut network = Network::default();
+    let node = start_suspended(&mut network);
+    let now = network.now();
     let count = network[node].request(now, Group::new("room").unwrap().count());
     network.run_for(ms(4_999));
     assert_eq!(network[node].take_outcome(&count), None);
     network.run_for(ms(1));
     assert_eq!(network[node].take_outcome(&count), Some(Err(CallError::Timeout.into())));
+}
+
+#[test]
+fn a_loop_with_a_coarse_tick_does_not_stretch_the_timeout() {
+    let mut network = Network::default();
+    let node = start_suspended(&mut network);
+    let began = network.now();
+    let endpoint = &mut network[node];
+    let count = endpoint.request(began, Group::new("room").unwrap().count());
+    let timed_out_at = (0..100).map(|turn| ms(200 * turn)).find(|elapsed| {
+        while endpoint.poll_io(began + *elapsed).is_some() {}
+        endpoint.take_outcome(&count).is_some()
+    });
+    assert_eq!(timed_out_at, Some(ms(5_000)));
 }
