@@ -307,7 +307,8 @@ impl Endpoint {
 
     /// Advances the running timeouts whose step has ended, and fails the calls that have none left.
     pub(super) fn expire_requests(&mut self) {
-        while let Some(&(at, number)) = self.requests.steps.first().filter(|(at, _)| *at <= self.now)
+        while let Some(&(at, number)) =
+            self.requests.steps.first().filter(|(at, _)| *at <= self.now)
             && let Some(timeout) = self.requests.end_step(number)
         {
             if !self.requests.begin_step(self.now, self.now.since(at), number, timeout) {

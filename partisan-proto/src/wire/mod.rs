@@ -135,6 +135,7 @@ pub(crate) use on_demand::{
 };
 pub use on_demand::{FEATURE_ON_DEMAND, OnDemandMessage};
 pub use partition::{MAX_PARTITIONS, PartitionId, PartitionMessage};
+pub(crate) use plumtree::FEATURE_BROADCAST_PROBES;
 pub use plumtree::{
     Announcement, Graft, Heartbeat, Holdings, MAX_ANNOUNCED, MAX_HEARTBEATS, MAX_HOLDINGS,
     MAX_NOT_FOUND, PlumtreeMessage, Range, Subject, TreeId, Wanted,

@@ -13,7 +13,6 @@ use crate::support::{MINUTE, Outcome, SECOND, ms, pass, start_unjoined};
 
 const HOLDERS: usize = 4;
 const COUNT: u64 = 100;
-const SIZE: usize = 1_000;
 const LATENCY: Duration = ms(30);
 const ROUND_TRIP: Duration = ms(60);
 /// How long a request waits for its reply at most, before the neighbor has ever replied.
@@ -23,24 +22,29 @@ const FIRST_ASKED: usize = 1;
 /// From about this age on, a probe comes too late for caches that keep a backlog for 20 s.
 const LAST_CHANCE: Duration = ms(23_000);
 
+#[derive(Clone, Copy)]
+struct Backlog {
+    count: u64,
+    size: usize,
+    /// It is sent at an even pace over one second, and is this much older when the last node joins.
+    age: Duration,
+    /// For how long the caches keep it.
+    max_age: Duration,
+}
+
+const BACKLOG: Backlog =
+    Backlog { count: COUNT, size: 1_000, age: ms(20_000), max_age: ms(120_000) };
+
 /// The holders of a backlog, and a node that has just connected to all of them.
 struct Scene {
     cluster: LocalCluster,
 }
 
 impl Scene {
-    /// The backlog is sent at an even pace over one second, and is `age` older when the last node joins.
-    async fn start(simulation: &Simulation, age: Duration) -> Outcome<Self> {
-        Self::with_cache_age(simulation, Config::default().broadcast.cache.age, age).await
-    }
-
-    async fn with_cache_age(
-        simulation: &Simulation,
-        max: Duration,
-        age: Duration,
-    ) -> Outcome<Self> {
+    async fn start(simulation: &Simulation, backlog: Backlog) -> Outcome<Self> {
+        let Backlog { count, size, age, max_age } = backlog;
         let mut config: Config = serde_json::from_str(r#"{"manager": {"static": {}}}"#)?;
-        config.broadcast.cache.age = max;
+        config.broadcast.cache.age = max_age;
         _ = simulation.network().clone().latency(LATENCY, LATENCY);
         let cluster = start_unjoined(simulation, HOLDERS + 2, config).await?;
         for holder in 1..HOLDERS {
@@ -48,9 +52,9 @@ impl Scene {
         }
         // With a neighbor of its own, the joiner does not take the backlog for history.
         cluster.node(HOLDERS).sync_join(cluster.contact(HOLDERS + 1), MINUTE).await?;
-        for _ in 0..COUNT {
-            cluster.node(0).broadcast("default", &"x".repeat(SIZE)).await?;
-            pass(SECOND / COUNT as u32).await;
+        for _ in 0..count {
+            cluster.node(0).broadcast("default", &"x".repeat(size)).await?;
+            pass(SECOND / count as u32).await;
         }
         pass(age).await;
 
@@ -62,6 +66,14 @@ impl Scene {
 
     fn joiner(&self) -> &Node {
         self.cluster.node(HOLDERS)
+    }
+
+    /// Gives the link from each holder a bandwidth of its own.
+    fn limit_links(&self, simulation: &Simulation, speed: impl Fn(usize) -> u64) {
+        for holder in 0..HOLDERS {
+            let from = self.cluster.node(holder).id();
+            simulation.network().slow(from, self.joiner().id(), Some(speed(holder)));
+        }
     }
 
     fn received(&self) -> u64 {
@@ -85,14 +97,17 @@ impl Scene {
 
 /// Lets the link from each holder in turn fail, so that one run hits the holder that is asked first.
 /// Returns the shortest and the longest time of the repair.
-fn repair_times(fault: impl Fn(&Simulation, &Node, &Node) + Sync) -> (Duration, Duration) {
+fn repair_times(
+    backlog: Backlog,
+    fault: impl Fn(&Simulation, &Node, &Node) + Sync,
+) -> (Duration, Duration) {
     let times = std::sync::Mutex::new(Vec::new());
     for holder in 0..HOLDERS {
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
-            let scene = Scene::start(&simulation, 20 * SECOND).await?;
+            let scene = Scene::start(&simulation, backlog).await?;
             let began = scene.until_requested().await;
             fault(&simulation, scene.cluster.node(holder), scene.joiner());
-            scene.until_received(COUNT).await;
+            scene.until_received(backlog.count).await;
             times.lock().unwrap().push(began.elapsed());
             Ok(())
         });
@@ -105,15 +120,56 @@ fn repair_times(fault: impl Fn(&Simulation, &Node, &Node) + Sync) -> (Duration, 
 #[test]
 fn a_dead_first_neighbor_costs_one_timeout_and_the_round_trip_of_a_probe() {
     let (healthy, dead) =
-        repair_times(|simulation, holder, _| simulation.network().crash(holder.id()));
+        repair_times(BACKLOG, |simulation, holder, _| simulation.network().crash(holder.id()));
     assert!(healthy <= ROUND_TRIP + ms(10), "{healthy:?}");
     assert!(dead > 2 * ROUND_TRIP && dead <= healthy + TIMEOUT + ROUND_TRIP + ms(10), "{dead:?}");
+}
+
+/// The holder says that such messages are in transit, which holds only for the probe.
+#[test]
+fn a_probe_of_large_messages_does_not_delay_the_rest() {
+    let backlog = Backlog { count: 20, size: 33_000, ..BACKLOG };
+    let (healthy, dead) =
+        repair_times(backlog, |simulation, holder, _| simulation.network().crash(holder.id()));
+    assert!(dead > healthy && dead <= healthy + TIMEOUT + 2 * ROUND_TRIP, "{healthy:?}, {dead:?}");
+}
+
+/// The probe is large enough to make the origin look busy.
+#[test]
+fn a_slow_neighbor_does_not_take_the_backlog_back() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let backlog = Backlog { count: 2_000, ..BACKLOG };
+        let scene = Scene::start(&simulation, backlog).await?;
+        let began = scene.until_requested().await;
+        scene.limit_links(
+            &simulation,
+            |holder| if holder == FIRST_ASKED { 20_000 } else { 1_000_000 },
+        );
+        scene.until_received(backlog.count).await;
+        assert!(began.elapsed() < 3 * SECOND, "{:?}", began.elapsed());
+        Ok(())
+    });
+}
+
+/// The probe alone takes ten seconds.
+#[test]
+fn a_slow_neighbor_replaces_a_dead_one_before_its_cache_expires() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let backlog = Backlog { count: 2_000, age: 110 * SECOND, ..BACKLOG };
+        let scene = Scene::start(&simulation, backlog).await?;
+        scene.until_requested().await;
+        scene.limit_links(&simulation, |_| 12_000);
+        simulation.network().crash(scene.cluster.node(FIRST_ASKED).id());
+        pass(4 * MINUTE).await;
+        assert_eq!(scene.received(), backlog.count);
+        Ok(())
+    });
 }
 
 #[test]
 fn a_fast_neighbor_takes_over_from_a_slow_one() {
     for speed in tier::pick(&[200_000][..], &[2_000, 12_000, 25_000, 100_000, 200_000]) {
-        let (healthy, slow) = repair_times(|simulation, holder, joiner| {
+        let (healthy, slow) = repair_times(BACKLOG, |simulation, holder, joiner| {
             let limit = Some(*speed);
             simulation.network().limit_region_bandwidth(&[holder.id()], &[joiner.id()], limit);
         });
@@ -125,7 +181,7 @@ fn a_fast_neighbor_takes_over_from_a_slow_one() {
 #[test]
 fn neighbors_behind_one_slow_link_send_a_backlog_about_once() {
     Sweep::new(tier::seeds(0..5)).once().run(async |simulation: Simulation| -> Outcome {
-        let scene = Scene::start(&simulation, 20 * SECOND).await?;
+        let scene = Scene::start(&simulation, BACKLOG).await?;
         let holders = Vec::from_iter(scene.cluster.nodes()[..HOLDERS].iter().map(Node::id));
         simulation.network().limit_region_bandwidth(&holders, &[scene.joiner().id()], Some(20_000));
         scene.until_received(COUNT).await;
@@ -140,7 +196,7 @@ fn neighbors_behind_one_slow_link_send_a_backlog_about_once() {
 #[test]
 fn a_slow_link_loses_nothing_of_a_backlog_that_is_about_to_expire() {
     Sweep::new(tier::seeds(0..5)).once().run(async |simulation: Simulation| -> Outcome {
-        let scene = Scene::start(&simulation, 115 * SECOND).await?;
+        let scene = Scene::start(&simulation, Backlog { age: 115 * SECOND, ..BACKLOG }).await?;
         let holders = Vec::from_iter(scene.cluster.nodes()[..HOLDERS].iter().map(Node::id));
         scene.until_requested().await;
         simulation.network().limit_region_bandwidth(&holders, &[scene.joiner().id()], Some(2_500));
@@ -156,8 +212,8 @@ fn a_backlog_does_not_expire_after_its_probe() {
     let probed_runs = AtomicUsize::new(0);
     for delay in (0..4).map(|step| ms(40 * step)) {
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
-            let scene =
-                Scene::with_cache_age(&simulation, 20 * SECOND, LAST_CHANCE + delay).await?;
+            let backlog = Backlog { age: LAST_CHANCE + delay, max_age: 20 * SECOND, ..BACKLOG };
+            let scene = Scene::start(&simulation, backlog).await?;
             scene.until_requested().await;
             simulation.network().crash(scene.cluster.node(FIRST_ASKED).id());
             pass(5 * SECOND).await;

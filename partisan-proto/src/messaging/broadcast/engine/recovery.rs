@@ -73,7 +73,7 @@ impl Engine {
 
         // If this is a probe, the request for the rest of the backlog follows.
         if graft.wanted.len() >= MIN_PROBE {
-            self.log.cache_mut().defer_expiry(cx.now + cx.config.broadcast.max_graft_timeout);
+            self.log.cache_mut().defer_expiry(cx.now + cx.config.broadcast.cache.age / 4);
         }
 
         let own = matches!(graft.tree, Some(TreeId::Own(_)));

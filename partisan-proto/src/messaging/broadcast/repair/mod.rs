@@ -28,7 +28,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use self::delay::DelayEstimator;
-use self::missing::{Missing, Recent};
+use self::missing::{Missing, Offer, Recent};
 use super::env::Env;
 use super::flow::Supplier;
 use super::log::{Loss, Seen};
@@ -183,7 +183,7 @@ impl Repair {
         let soon = cx.now + cx.config.broadcast.max_graft_timeout;
         for origin in self.missing.origins() {
             let Some(gap) = self.missing.get_mut(origin) else { continue };
-            gap.offer(node).into_iter().for_each(|offer| offer.requested = 0);
+            gap.offer(node).into_iter().for_each(Offer::forget_requests);
             if let Some(request) = gap.request.as_mut().filter(|request| request.node == node) {
                 request.in_transit_until = request.in_transit_until.min(soon);
                 self.missing.set_due_by(origin, soon);

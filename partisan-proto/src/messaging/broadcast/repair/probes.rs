@@ -4,11 +4,16 @@
 //! the next one for the same backlog only makes it later. So while a neighbor *owes* the first missing
 //! message, the others are asked in turn for the start of the backlog only. One that sends this probe
 //! clearly faster than the debtors send their replies is asked for the rest, one round trip later than
-//! without a probe. A dead debtor sends nothing, so any answer beats it.
+//! without a probe. A dead debtor sends nothing, so any answer beats it. Once nobody owes the backlog, a
+//! probed neighbor is asked for the rest at once. Nodes before 0.1.12 get no probes, because their caches
+//! could expire before that request.
 //!
 //! Replies count for all origins together, because one origin's backlog waits behind the others'. A
 //! supplier owes nothing, because it drops its queue when it is replaced. But a backlog that arrives makes
-//! its origin look busy, so a debtor is not replaced by a supplier without a probe either.
+//! its origin look busy, so a debtor is not replaced by a supplier without a probe either, and the
+//! winner becomes a supplier only if it says that the origin is busy.
+
+use alloc::vec::Vec;
 
 use super::missing::{Gap, Offer};
 use super::{Repair, Source};
@@ -26,7 +31,7 @@ pub(crate) const MIN_PROBE: usize = 4;
 /// How many times faster than the debtors a neighbor must be. Short probes on a shared link are noisy.
 const MIN_SPEEDUP: u32 = 4;
 
-/// The state of the last probe of a neighbor.
+/// The state of the probe of a neighbor, if that was the last request to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Probe {
     #[default]
@@ -39,7 +44,9 @@ pub(super) enum Probe {
         replies: Replies,
     },
     Slower,
-    Faster,
+    Faster {
+        last: u64,
+    },
 }
 
 /// What has arrived on request from a neighbor, and from the debtors that it competes with.
@@ -97,7 +104,8 @@ impl Repair {
             .filter(|at| cx.now < *at)
     }
 
-    /// Ends a neighbor's probe, if it has now sent or denied the last message of it.
+    /// Judges a neighbor's probe, if it has now sent or denied the last message of it. A long probe is
+    /// judged sooner, before the rest expires. That of a debtor is not: it may be behind earlier replies.
     pub(super) fn on_answered(
         &mut self,
         cx: &Env<'_>,
@@ -110,7 +118,9 @@ impl Repair {
         let Probe::Running { last: end, length, since, replies: before } = offer.probe else {
             return;
         };
-        if !(first..=last).contains(&end) {
+        let elapsed = cx.now.since(since);
+        let is_long = offer.requested == 0 && elapsed >= cx.config.broadcast.max_graft_timeout;
+        if !(first..=last).contains(&end) && !is_long {
             return;
         }
 
@@ -122,7 +132,6 @@ impl Repair {
         let debtors = now.debtors_bytes.saturating_sub(before.debtors_bytes) + in_flight;
 
         // The debtors have been sending all the time, but the probe spent a round trip on its way.
-        let elapsed = cx.now.since(since);
         let round_trip = self.sources.get(&from).and_then(|source| source.min_round_trip);
         let transfer = elapsed.saturating_sub(round_trip.unwrap_or_default());
         let has_higher_rate = u128::from(own) * elapsed.as_micros()
@@ -133,11 +142,10 @@ impl Repair {
 
         let Some(gap) = self.missing.get_mut(origin) else { return };
         let Some(offer) = gap.offer(from) else { return };
-        offer.probe = if is_faster { Probe::Faster } else { Probe::Slower };
+        offer.probe = if is_faster { Probe::Faster { last: end } } else { Probe::Slower };
         if is_faster {
             // If it was a debtor itself, it had dropped the earlier request.
             offer.requested = 0;
-            gap.expedite(gap.request.as_ref().map(|request| request.node), cx.now);
             self.missing.set_due_by(origin, cx.now);
         }
     }
@@ -155,37 +163,52 @@ impl Gap {
         self.offers.iter().any(|offer| offer.owes(first))
     }
 
-    /// A neighbor that has beaten the debtors, and has yet to be asked for its messages from `first` on.
-    /// Its cache may have lost the oldest, and would lose more while those are awaited.
-    pub(super) fn faster_source(&self, first: u64) -> Option<NodeId> {
-        let can_take_over = |it: &&Offer| {
-            let next = it.numbers.first_from(first);
-            it.probe == Probe::Faster
-                && next.is_some_and(|next| !it.owes(next) && self.is_owed(next))
+    /// A probed neighbor that is to be asked for its messages from `first` on, because it has beaten the
+    /// debtors or none is left. Its cache may have lost the oldest, and would lose more while those are awaited.
+    pub(super) fn successor(&self, first: u64) -> Option<NodeId> {
+        self.request.as_ref()?;
+        let can_take_over = |it: &&Offer| match (it.probe, it.numbers.first_from(first)) {
+            (Probe::Untried, _) | (_, None) => false,
+            (Probe::Faster { .. }, Some(_)) => true,
+            (_, Some(next)) => !self.is_owed(next),
         };
-        self.offers.iter().find(can_take_over).map(|it| it.node)
+        let candidates = self.offers.iter().filter(can_take_over);
+        let rank = |it: &&Offer| (!matches!(it.probe, Probe::Faster { .. }), it.attempts);
+        candidates.min_by_key(rank).map(|it| it.node)
     }
 
-    /// Records a request for the `wanted` messages. Returns how many of them to name, which are fewer
-    /// for a probe.
+    /// Forgets all debts and probes, because a supplier takes over.
+    pub(super) fn on_supplier(&mut self) {
+        self.offers.iter_mut().for_each(Offer::forget_requests);
+    }
+
+    /// Records a GRAFT for the `wanted` messages, and keeps those that it is to name: the start for a
+    /// probe, and otherwise all that no probe has named.
     pub(super) fn on_request(
         &mut self,
         cx: &mut Env<'_>,
         sources: &OrderedMap<NodeId, Source>,
         node: NodeId,
-        wanted: &[u64],
+        wanted: &mut Vec<u64>,
         is_probe: bool,
-    ) -> usize {
+    ) {
+        let probed = match self.offer(node).map(|offer| offer.probe) {
+            Some(Probe::Running { last, .. } | Probe::Faster { last }) if !is_probe => last,
+            _ => 0,
+        };
         if wanted.first().is_some_and(|first| !self.is_owed(*first)) {
             self.offers.iter_mut().for_each(|offer| offer.probe = Probe::Untried);
         }
 
         let replies = count_replies(sources, self, node);
-        let Some(offer) = self.offer(node) else { return 0 };
+        let Some(offer) = self.offer(node) else { return };
         if is_probe && wanted.len() > MIN_PROBE {
-            return offer.start_probe(cx.now, wanted, replies);
+            let length = offer.start_probe(cx.now, wanted, replies);
+            return wanted.truncate(length);
         }
         offer.requested = wanted.last().copied().unwrap_or_default();
+        offer.probe = Probe::Untried;
+        wanted.retain(|sequence| *sequence > probed);
 
         // A probe is judged by its round trip, which must be measured before the backlog fills the link.
         for &Offer { node, .. } in self.offers.iter().filter(|_| wanted.len() > MIN_PROBE) {
@@ -193,7 +216,6 @@ impl Gap {
                 cx.change(Change::Measure { node });
             }
         }
-        wanted.len()
     }
 }
 
@@ -201,8 +223,10 @@ impl Offer {
     /// Starts a probe or repeats an unanswered one. Returns for how many of the `wanted` messages it is.
     fn start_probe(&mut self, since: Instant, wanted: &[u64], replies: Replies) -> usize {
         let length = match self.probe {
-            Probe::Running { last, .. } if wanted.contains(&last) => {
-                return wanted.partition_point(|it| *it <= last);
+            Probe::Running { last, replies: before, .. } if wanted.contains(&last) => {
+                // If it has begun to reply, one message shows whether it has dropped the others.
+                let has_replied = replies.own_messages > before.own_messages;
+                return if has_replied { 1 } else { wanted.partition_point(|it| *it <= last) };
             }
             Probe::Untried if self.requested == 0 => (wanted.len() / PROBE_DIVISOR).max(MIN_PROBE),
             _ => MIN_PROBE,
@@ -210,6 +234,16 @@ impl Offer {
         let last = wanted[length - 1];
         self.probe = Probe::Running { last, length: length as u64, since, replies };
         length
+    }
+
+    pub(super) const fn forget_requests(&mut self) {
+        self.requested = 0;
+        self.probe = Probe::Untried;
+    }
+
+    /// Whether it was asked for no more than a probe.
+    pub(super) fn is_only_probed(&self) -> bool {
+        self.probe != Probe::Untried && self.requested == 0
     }
 
     fn owes(&self, sequence: u64) -> bool {

@@ -18,7 +18,6 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::missing::{Offer, Request, Wait};
-use super::probes::Probe;
 use super::{Decision, Path, Repair};
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::flow::Supplier;
@@ -28,7 +27,9 @@ use crate::messaging::broadcast::run::{Run, last_id};
 use crate::types::planted::Bug;
 use crate::types::ranges::Ranges;
 use crate::types::{Bounded, Duration, Instance, Instant, MessageId, NodeId};
-use crate::wire::{Graft, MAX_ANNOUNCED, PlumtreeMessage, TreeId, Wanted};
+use crate::wire::{
+    FEATURE_BROADCAST_PROBES, Graft, MAX_ANNOUNCED, PlumtreeMessage, TreeId, Wanted,
+};
 
 /// The minimum timeout for the reply to a GRAFT.
 const MIN_WAIT: Duration = Duration::from_millis(20);
@@ -44,6 +45,8 @@ const MIN_TENURE: Duration = Duration::from_secs(1);
 enum Extent {
     /// A few, to compare the neighbor with those that were asked for all.
     Probe,
+    /// All that remain after a probe.
+    Rest,
     /// As many as fit into one GRAFT.
     Start,
     All,
@@ -264,7 +267,10 @@ impl Repair {
             return false;
         };
         offer.attempts = offer.attempts.min(1);
-        if let Some(request) = &mut gap.request {
+        // The notice of a probe says nothing about the rest of the backlog.
+        if !offer.is_only_probed()
+            && let Some(request) = &mut gap.request
+        {
             // After a quarter of the cache's age limit, other neighbors still have the message.
             request.in_transit_until = cx.now + cx.config.broadcast.cache.age / 4;
             request.in_transit = request.in_transit.into_iter().chain([id.sequence]).min();
@@ -317,6 +323,9 @@ impl Repair {
             return None;
         };
 
+        if first.is_some_and(|first| gap.successor(first).is_some()) {
+            return first;
+        }
         if cx.now < wait.deadline {
             self.missing.set_due_by(path.origin, wait.deadline);
             return None;
@@ -357,8 +366,8 @@ impl Repair {
         let received = seen.received(origin);
         let is_history = first <= received;
         let live = gap.stalled_live(received).filter(|_| is_history && !path.is_paced);
-        if let Some(node) = gap.faster_source(first) {
-            return self.request(cx, seen, path, node, Extent::All);
+        if let Some(node) = gap.successor(first) {
+            return self.request(cx, seen, path, node, Extent::Rest);
         }
         if let Some(live) = live {
             let node = self.choose_source(seen, path, live)?;
@@ -430,7 +439,7 @@ impl Repair {
         extent: Extent,
     ) -> Option<Decision> {
         let gap = self.missing.get_mut(path.origin)?;
-        if !gap.is_owed(first) {
+        if !gap.is_owed(first) || !cx.routes.has_feature(node, FEATURE_BROADCAST_PROBES) {
             return self.request(cx, seen, path, node, extent);
         }
 
@@ -491,8 +500,7 @@ impl Repair {
             // Its next status renews the offer.
             offer.attempts = 0;
             offer.received = 0;
-            offer.requested = 0;
-            offer.probe = Probe::Untried;
+            offer.forget_requests();
             gap.unoffered = None;
             let count = gap.request.as_ref().map_or(0, |request| request.numbers.count());
             self.withdraw_offer(cx, seen, node, origin, (0, u64::MAX));
@@ -505,15 +513,20 @@ impl Repair {
         let is_busy = is_current && (offer.is_busy || path.is_busy);
         // The probe of a busy origin changes neither its tree nor its supplier.
         let route = offer.route.filter(|_| !is_busy);
-        let is_busy = is_busy && extent != Extent::Probe;
+        let is_supply = match extent {
+            Extent::Probe => false,
+            Extent::Rest => is_busy && offer.is_busy,
+            Extent::Start | Extent::All => is_busy,
+        };
         let limit = if is_current { u64::MAX } else { wait.last.max(offer.numbers.first_from(0)?) };
         let arrived = seen.numbers(origin);
         let wanted =
             offer.numbers.iter().flat_map(|(first, last)| arrived.missing(first, last.min(limit)));
-        let max_named = if is_busy || extent == Extent::Start { MAX_ANNOUNCED } else { MAX_NAMED };
+        let max_named =
+            if is_supply || extent == Extent::Start { MAX_ANNOUNCED } else { MAX_NAMED };
         let mut named: Vec<u64> = wanted.take(max_named.min(quota)).collect();
         let mut rest = Ranges::EMPTY;
-        if is_busy && extent == Extent::All {
+        if is_supply && extent != Extent::Start {
             rest = offer.numbers.clone();
             rest.remove_range(0, *named.last()?);
             rest.remove_all(arrived);
@@ -521,23 +534,17 @@ impl Repair {
 
         let numbers: Ranges = named.iter().map(|it| (*it, *it)).chain(rest.iter()).collect();
         let awaited = (*named.first()?, wait.last.max(numbers.last()?));
-        if is_busy {
-            gap.offers.iter_mut().for_each(|offer| offer.requested = 0);
+        if is_supply {
+            gap.on_supplier();
         } else {
-            named.truncate(gap.on_request(
-                cx,
-                &self.sources,
-                node,
-                &named,
-                extent == Extent::Probe,
-            ));
+            gap.on_request(cx, &self.sources, node, &mut named, extent == Extent::Probe);
         }
         let count = rest.count().saturating_add(named.len() as u64);
         cx.counters.grafts = cx.counters.grafts.saturating_add(count);
         gap.request = Some(Request { node, numbers, in_transit_until: cx.now, in_transit: None });
 
         let timeout = self.reply_timeout(cx, node, attempts);
-        if is_busy {
+        if is_supply {
             // Its reply shares a busy uplink, so the round trip says little about how long it takes.
             let deadline = cx.now + timeout.max(cx.config.broadcast.graft_timeout);
             self.set_wait(seen, origin, Some(node), awaited, wait.since, deadline);

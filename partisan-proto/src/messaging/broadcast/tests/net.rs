@@ -22,13 +22,14 @@ use crate::types::{
     NodeId,
 };
 use crate::wire::{
-    BroadcastMessage, ControlMessage, FEATURE_BROADCAST_FLOW, FEATURE_BROADCAST_SUMMARIES,
-    FEATURE_FLOW, FlowMessage, Frame, PlumtreeMessage,
+    BroadcastMessage, ControlMessage, FEATURE_BROADCAST_FLOW, FEATURE_BROADCAST_PROBES,
+    FEATURE_BROADCAST_SUMMARIES, FEATURE_FLOW, FlowMessage, Frame, PlumtreeMessage,
 };
 
 /// A test fails if advancing the clock takes this many steps, which indicates a livelock.
 const MAX_STEPS: usize = 2_000_000;
-const FEATURES: u64 = FEATURE_FLOW | FEATURE_BROADCAST_FLOW | FEATURE_BROADCAST_SUMMARIES;
+const FEATURES: u64 =
+    FEATURE_FLOW | FEATURE_BROADCAST_FLOW | FEATURE_BROADCAST_SUMMARIES | FEATURE_BROADCAST_PROBES;
 
 pub(super) fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)

@@ -66,18 +66,33 @@ impl Scene {
 }
 
 #[test]
-fn a_neighbor_that_answers_a_probe_replaces_a_dead_one_whatever_their_releases() {
-    for old_nodes in [&[][..], &[1], &[2], &[3], &HOLDERS] {
-        let mut scene = Scene::new(old_nodes);
-        let (second, count) = scene.next_request();
-        assert!(second != scene.first && count == PROBE, "{count} from {second}");
+fn a_neighbor_that_answers_a_probe_replaces_a_dead_one() {
+    let mut scene = Scene::new(&[]);
+    let (second, count) = scene.next_request();
+    assert!(second != scene.first && count == PROBE, "{count} from {second}");
 
-        let probed_at = scene.net.now;
-        assert_eq!(scene.next_request(), (second, COUNT - PROBE));
-        assert!(scene.net.now.since(probed_at) <= 2 * scene.net.delay + ms(1));
-        scene.net.advance(2 * scene.net.delay + ms(1));
-        assert_eq!(scene.count_received(), COUNT);
-    }
+    let probed_at = scene.net.now;
+    assert_eq!(scene.next_request(), (second, COUNT - PROBE));
+    assert!(scene.net.now.since(probed_at) <= 2 * scene.net.delay + ms(1));
+    scene.net.advance(2 * scene.net.delay + ms(1));
+    assert_eq!(scene.count_received(), COUNT);
+}
+
+#[test]
+fn a_neighbor_of_an_earlier_release_is_asked_for_everything() {
+    let mut scene = Scene::new(&HOLDERS);
+    let (second, count) = scene.next_request();
+    assert!(second != scene.first && count == COUNT, "{count} from {second}");
+}
+
+#[test]
+fn a_probed_neighbor_is_asked_for_the_rest_when_the_debtor_disconnects() {
+    let mut scene = Scene::new(&[]);
+    let (second, _) = scene.next_request();
+    let probed_at = scene.net.now;
+    scene.net.disconnect(JOINER, scene.first);
+    assert_eq!(scene.next_request(), (second, COUNT - PROBE));
+    assert!(scene.net.now.since(probed_at) <= ms(1));
 }
 
 #[test]
