@@ -63,9 +63,10 @@ struct Source {
     offers: usize,
     /// The bytes of application broadcasts that have arrived from it.
     arrived: u64,
-    /// How many messages and bytes it has sent on request or as duplicates.
+    /// The bytes of all broadcasts that have arrived from it while any were missing.
+    bytes: u64,
+    /// How many messages it has sent on request.
     replies: u64,
-    reply_bytes: u64,
     /// When it last did, and how many bytes that were.
     last_reply: Option<(Instant, u64)>,
     /// The longest recent pause between two of them. On a crowded link that is many round trips.

@@ -21,13 +21,15 @@ use crate::interface::Change;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::run::{Run, last_id, message_count};
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, Instance, Instant, NodeId};
+use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
 
 /// A neighbor's first probe is for one in this many messages, so that even a dozen neighbors send less than
 /// one more copy. Later ones are as short as possible, because their number grows with the transfer's time.
 const PROBE_DIVISOR: usize = 16;
 /// The fewest messages of a probe. A backlog this short is not worth a second round trip.
 pub(crate) const MIN_PROBE: usize = 4;
+/// The shortest backlog for which round trips are measured in advance. The history of an ordinary join is shorter.
+const MIN_MEASURED: usize = 32;
 /// How many times faster than the debtors a neighbor must be. Short probes on a shared link are noisy.
 const MIN_SPEEDUP: u32 = 4;
 
@@ -44,12 +46,23 @@ pub(super) enum Probe {
         replies: Replies,
     },
     Slower,
+    /// It has beaten the debtors with the messages up to `last`.
     Faster {
         last: u64,
     },
 }
 
-/// What has arrived on request from a neighbor, and from the debtors that it competes with.
+impl Probe {
+    /// The last message that it has named, or 0 if that no longer matters.
+    const fn last(self) -> u64 {
+        match self {
+            Self::Running { last, .. } | Self::Faster { last } => last,
+            Self::Untried | Self::Slower => 0,
+        }
+    }
+}
+
+/// What has arrived from a neighbor, and from the debtors that it competes with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Replies {
     own_messages: u64,
@@ -58,14 +71,27 @@ pub(super) struct Replies {
 }
 
 impl Repair {
-    /// Counts messages that a neighbor has sent on request. They may be duplicates, because a probe
-    /// competes with the debtors for the same messages.
-    pub(super) fn on_reply(&mut self, cx: &Env<'_>, from: NodeId, run: &Run) {
+    /// Measures the rate of a neighbor from its messages, new or not. Only requested ones are replies, or
+    /// a neighbor that has dropped a request would seem to be answering it.
+    pub(super) fn on_messages(&mut self, cx: &Env<'_>, from: NodeId, run: &Run) {
+        if self.missing.len() == 0 {
+            return;
+        }
         let Some(source) = self.sources.get_mut(&from) else { return };
         let bytes = run.iter().map(|message| message.frame_len() as u64).sum();
-        source.replies += message_count(run) as u64;
-        source.reply_bytes += bytes;
+        source.bytes += bytes;
 
+        let MessageId { origin, sequence } = run[0].id;
+        let offer = self.missing.get_mut(origin).and_then(|gap| gap.offer(from));
+        let Some(offer) = offer.filter(|it| sequence <= it.requested.max(it.probe.last())) else {
+            return;
+        };
+        // A debtor that goes on beyond its probe has not dropped the earlier request.
+        if offer.requested > 0 && offer.is_probed() && last_id(run).sequence > offer.probe.last() {
+            offer.probe = Probe::Slower;
+        }
+
+        source.replies += message_count(run) as u64;
         let pause = source.last_reply.replace((cx.now, bytes)).map(|(at, _)| cx.now.since(at));
         source.reply_pause = match pause {
             Some(pause) if pause < cx.config.broadcast.max_graft_timeout => {
@@ -73,7 +99,16 @@ impl Repair {
             }
             _ => Duration::ZERO,
         };
-        self.on_answered(cx, from, run[0].id.origin, (run[0].id.sequence, last_id(run).sequence));
+        self.on_answered(cx, from, origin, (sequence, last_id(run).sequence));
+    }
+
+    /// Forgets the unanswered requests to a neighbor, because without a lane it drops those for messages of
+    /// the library.
+    pub(crate) fn on_lane_opened(&mut self, node: NodeId) {
+        for origin in self.missing.origins() {
+            let offer = self.missing.get_mut(origin).and_then(|gap| gap.offer(node));
+            offer.into_iter().filter(|offer| offer.attempts > 0).for_each(Offer::forget_requests);
+        }
     }
 
     /// From when a neighbor counts as no longer replying, and the bytes of its last reply.
@@ -83,8 +118,8 @@ impl Repair {
         Some((at + self.reply_timeout(cx, node, 1).max(source.reply_pause * 3), bytes))
     }
 
-    /// Until when to ask nobody for the messages from `first` on, if `next` has had its turn already and a
-    /// debtor is still replying. That one may have dropped the request, so the probes only become rare.
+    /// Until when to ask nobody for the messages from `first` on, if `next` has had its turn already and no
+    /// debtor has stopped replying. They may have dropped the request, so the probes only become rare.
     pub(super) fn next_probe_at(
         &self,
         cx: &Env<'_>,
@@ -93,12 +128,10 @@ impl Repair {
         next: NodeId,
     ) -> Option<Instant> {
         let offers = &self.missing.get(origin)?.offers;
-        offers
-            .iter()
-            .find(|it| it.node == next && (it.owes(first) || it.probe != Probe::Untried))?;
+        offers.iter().find(|it| it.node == next && (it.owes(first) || it.is_probed()))?;
 
         let debtors = offers.iter().filter(|it| it.owes(first));
-        let (silent_at, _) = debtors.filter_map(|it| self.last_reply(cx, it.node)).max()?;
+        let (silent_at, _) = debtors.filter_map(|it| self.last_reply(cx, it.node)).min()?;
         let asked_at = offers.iter().filter_map(|offer| offer.asked_at).max()?;
         Some(silent_at.min(asked_at + cx.config.broadcast.max_graft_timeout))
             .filter(|at| cx.now < *at)
@@ -144,8 +177,6 @@ impl Repair {
         let Some(offer) = gap.offer(from) else { return };
         offer.probe = if is_faster { Probe::Faster { last: end } } else { Probe::Slower };
         if is_faster {
-            // If it was a debtor itself, it had dropped the earlier request.
-            offer.requested = 0;
             self.missing.set_due_by(origin, cx.now);
         }
     }
@@ -161,6 +192,12 @@ impl Gap {
     /// Whether a neighbor was asked for the whole backlog that begins with this message.
     pub(super) fn is_owed(&self, first: u64) -> bool {
         self.offers.iter().any(|offer| offer.owes(first))
+    }
+
+    /// Whether a neighbor owes this message, and another one has been asked for it too.
+    pub(super) fn has_rival(&self, node: NodeId, first: u64) -> bool {
+        self.offers.iter().any(|it| it.node == node && it.owes(first))
+            && self.offers.iter().any(|it| it.node != node && (it.owes(first) || it.is_probed()))
     }
 
     /// A probed neighbor that is to be asked for its messages from `first` on, because it has beaten the
@@ -192,10 +229,7 @@ impl Gap {
         wanted: &mut Vec<u64>,
         is_probe: bool,
     ) {
-        let probed = match self.offer(node).map(|offer| offer.probe) {
-            Some(Probe::Running { last, .. } | Probe::Faster { last }) if !is_probe => last,
-            _ => 0,
-        };
+        let probed = self.offer(node).filter(|_| !is_probe).map_or(0, |offer| offer.probe.last());
         if wanted.first().is_some_and(|first| !self.is_owed(*first)) {
             self.offers.iter_mut().for_each(|offer| offer.probe = Probe::Untried);
         }
@@ -211,7 +245,7 @@ impl Gap {
         wanted.retain(|sequence| *sequence > probed);
 
         // A probe is judged by its round trip, which must be measured before the backlog fills the link.
-        for &Offer { node, .. } in self.offers.iter().filter(|_| wanted.len() > MIN_PROBE) {
+        for &Offer { node, .. } in self.offers.iter().filter(|_| wanted.len() >= MIN_MEASURED) {
             if sources.get(&node).is_some_and(|source| source.round_trip.is_none()) {
                 cx.change(Change::Measure { node });
             }
@@ -241,9 +275,9 @@ impl Offer {
         self.probe = Probe::Untried;
     }
 
-    /// Whether it was asked for no more than a probe.
-    pub(super) fn is_only_probed(&self) -> bool {
-        self.probe != Probe::Untried && self.requested == 0
+    /// Whether the last request to it was a probe.
+    pub(super) fn is_probed(&self) -> bool {
+        self.probe != Probe::Untried
     }
 
     fn owes(&self, sequence: u64) -> bool {
@@ -252,7 +286,7 @@ impl Offer {
 }
 
 fn count_replies(sources: &OrderedMap<NodeId, Source>, gap: &Gap, node: NodeId) -> Replies {
-    let bytes = |node| sources.get(&node).map_or(0, |source| source.reply_bytes);
+    let bytes = |node| sources.get(&node).map_or(0, |source| source.bytes);
     Replies {
         own_messages: sources.get(&node).map_or(0, |source| source.replies),
         own_bytes: bytes(node),

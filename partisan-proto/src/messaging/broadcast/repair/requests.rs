@@ -182,10 +182,7 @@ impl Repair {
         let MessageId { origin, sequence } = first.id;
         let mut expected = Expected::default();
         self.missing.remove_subjects(origin, (sequence, last));
-        let offer = self.missing.get_mut(origin).and_then(|gap| gap.offer(from));
-        if offer.is_some_and(|offer| offer.asked_at.is_some()) {
-            self.on_reply(cx, from, run);
-        }
+        self.on_messages(cx, from, run);
         let Some(gap) = self.missing.get_mut(origin) else { return expected };
         for offer in
             gap.offers.iter().filter(|it| it.numbers.missing(sequence, last).next().is_none())
@@ -252,7 +249,7 @@ impl Repair {
 
     /// Updates the delay estimate when a late eager push duplicates a requested message.
     pub(crate) fn on_duplicate(&mut self, cx: &mut Env<'_>, from: NodeId, run: &Run, own: bool) {
-        self.on_reply(cx, from, run);
+        self.on_messages(cx, from, run);
         if let Some(since) = self.recent.take(run[0].id, from) {
             self.eager_delays[usize::from(own)].add_sample(cx.now.since(since));
             cx.counters.spurious_grafts += 1;
@@ -268,7 +265,7 @@ impl Repair {
         };
         offer.attempts = offer.attempts.min(1);
         // The notice of a probe says nothing about the rest of the backlog.
-        if !offer.is_only_probed()
+        if !offer.is_probed()
             && let Some(request) = &mut gap.request
         {
             // After a quarter of the cache's age limit, other neighbors still have the message.
@@ -303,6 +300,10 @@ impl Repair {
         let first =
             gap.offers.iter().filter_map(|offer| offer.numbers.first_from(first_live)).min()?;
         gap.offer(from).filter(|offer| offer.numbers.contains(first))?;
+        // A late debtor must not displace the neighbor that may replace it.
+        if gap.has_rival(from, first) {
+            return None;
+        }
         self.request(cx, seen, path, from, Extent::All)
     }
 

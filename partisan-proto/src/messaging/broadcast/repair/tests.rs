@@ -223,3 +223,46 @@ fn a_neighbor_whose_cache_has_lost_the_probe_is_asked_for_the_rest_at_once() {
     assert_eq!(receiver.decide(), graft(second, 7..=96));
     assert_eq!(receiver.solo.cx().now, denied_at);
 }
+
+#[test]
+fn a_request_that_precedes_the_lane_leaves_no_debt() {
+    let (mut receiver, mut holders) = Receiver::new();
+    holders.sort();
+    for holder in holders {
+        (1..=96).for_each(|sequence| receiver.announce(holder, sequence));
+    }
+    assert_eq!(receiver.decide(), graft(holders[0], 1..=96));
+    receiver.repair.on_lane_opened(holders[0]);
+    assert_eq!(receiver.decide(), graft(holders[1], 1..=96));
+}
+
+/// A receiver that has asked its only holder for 96 messages, and then probed it.
+fn probing_the_debtor() -> (Receiver, NodeId) {
+    let (mut receiver, [debtor, ..]) = Receiver::new();
+    (1..=96).for_each(|sequence| receiver.announce(debtor, sequence));
+    assert_eq!(receiver.decide(), graft(debtor, 1..=96));
+    assert_eq!(receiver.decide(), graft(debtor, 1..=4));
+    (receiver, debtor)
+}
+
+#[test]
+fn a_live_message_does_not_hide_that_a_request_was_dropped() {
+    let (mut receiver, debtor) = probing_the_debtor();
+    [97, 1, 2, 3, 4].into_iter().for_each(|sequence| receiver.arrive(debtor, sequence));
+    assert_eq!(receiver.decide(), graft(debtor, 5..=96));
+}
+
+#[test]
+fn a_debtor_that_goes_on_beyond_its_probe_is_not_asked_for_everything_again() {
+    let (mut receiver, debtor) = probing_the_debtor();
+    (1..=5).for_each(|sequence| receiver.arrive(debtor, sequence));
+    assert_eq!(receiver.decide(), graft(debtor, 6..=9));
+}
+
+#[test]
+fn the_warning_of_a_debtor_does_not_end_the_probe_of_another_neighbor() {
+    let (mut receiver, [debtor, _, third]) = probing();
+    let Receiver { solo, repair, seen, trees } = &mut receiver;
+    assert_eq!(repair.on_warning(&mut solo.cx(), seen, path(trees), debtor), None);
+    assert!(repair.on_warning(&mut solo.cx(), seen, path(trees), third).is_some());
+}

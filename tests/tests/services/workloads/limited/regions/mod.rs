@@ -4,8 +4,8 @@
 //! for all others, and keeps a roster. The bounds are those of the other scenes, for the bytes that cross
 //! the link.
 //!
-//! The default seeds have each combination once, and keep the bounds, except for [`EXCLUDED`]. Other seeds, most
-//! with a healed partition, can exceed the bytes. On a fast link, the first node to reconnect fetches the news
+//! The default seeds have each combination once, and keep the bounds. Other seeds, most with a healed partition,
+//! can exceed the bytes. On a fast link, the first node to reconnect fetches the news
 //! for its whole region, whereas on a slow one each node fetches its own copy. The directory also sends
 //! pages for news whose broadcasts are still on their way.
 
@@ -28,19 +28,12 @@ use crate::support::{HOUR, Outcome, SECOND, ms, pass, range};
 
 /// The news of a partition begins after the regions have declared each other dead.
 const PARTITION_TIME: Duration = Duration::from_secs(60);
-/// In this scene, the subscriptions cross twice to a late joiner, which is 2.2 times the bytes. It runs only on request.
-const EXCLUDED: u64 = 26;
 
 #[test]
 #[ignore = "long tier"]
 fn a_link_between_regions_delays_data_and_does_not_multiply_it() {
     let seeds = range("PARTISAN_SIM_SEEDS", 19..tier::pick(25, 37));
-    let is_requested =
-        ["PARTISAN_SIM_SEEDS", "PARTISAN_SIM_SEED"].map(std::env::var_os) != [None, None];
     ledger::sweep(Sweep::new(seeds).deadline(10 * HOUR), async |simulation: Simulation, ledger| {
-        if simulation.seed() == EXCLUDED && !is_requested {
-            return Ok(());
-        }
         let scene = Scene::draw(simulation.seed());
         ledger.note(format!("{scene:?}"));
 
