@@ -17,11 +17,11 @@ use alloc::vec::Vec;
 
 use super::missing::{Gap, Offer};
 use super::{Repair, Source};
-use crate::interface::Change;
+use crate::interface::{Change, Routes};
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::run::{Run, last_id, message_count};
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
+use crate::types::{ChannelId, Duration, Instance, Instant, MessageId, NodeId};
 
 /// A neighbor's first probe is for one in this many messages, so that even a dozen neighbors send less than
 /// one more copy. Later ones are as short as possible, because their number grows with the transfer's time.
@@ -118,8 +118,9 @@ impl Repair {
         Some((at + self.reply_timeout(cx, node, 1).max(source.reply_pause * 3), bytes))
     }
 
-    /// Until when to ask nobody for the messages from `first` on, if `next` has had its turn already and no
-    /// debtor has stopped replying. They may have dropped the request, so the probes only become rare.
+    /// Until when to ask nobody for the messages from `first` on, if `next` has had its turn already, and the
+    /// debtors that have replied are all still replying. They may have dropped the request, so the probes only
+    /// become rare.
     pub(super) fn next_probe_at(
         &self,
         cx: &Env<'_>,
@@ -214,13 +215,20 @@ impl Gap {
         candidates.min_by_key(rank).map(|it| it.node)
     }
 
+    /// Forgets the requests to neighbors without a lane for the library's messages, which drop them.
+    pub(super) fn forget_dropped(&mut self, routes: &Routes) {
+        let has_no_lane =
+            |it: &&mut Offer| routes.lane(it.node, ChannelId::DEFAULT, None, 0, |_| 0).is_err();
+        self.offers.iter_mut().filter(has_no_lane).for_each(Offer::forget_requests);
+    }
+
     /// Forgets all debts and probes, because a supplier takes over.
     pub(super) fn on_supplier(&mut self) {
         self.offers.iter_mut().for_each(Offer::forget_requests);
     }
 
     /// Records a GRAFT for the `wanted` messages, and keeps those that it is to name: the start for a
-    /// probe, and otherwise all that no probe has named.
+    /// probe, and otherwise all that it is not sending for its probe.
     pub(super) fn on_request(
         &mut self,
         cx: &mut Env<'_>,
@@ -229,7 +237,9 @@ impl Gap {
         wanted: &mut Vec<u64>,
         is_probe: bool,
     ) {
-        let probed = self.offer(node).filter(|_| !is_probe).map_or(0, |offer| offer.probe.last());
+        // An unanswered probe may have been dropped.
+        let answered = self.offer(node).filter(|offer| !is_probe && offer.attempts <= 1);
+        let probed = answered.map_or(0, |offer| offer.probe.last());
         if wanted.first().is_some_and(|first| !self.is_owed(*first)) {
             self.offers.iter_mut().for_each(|offer| offer.probe = Probe::Untried);
         }

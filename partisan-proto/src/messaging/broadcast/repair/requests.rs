@@ -440,6 +440,9 @@ impl Repair {
         extent: Extent,
     ) -> Option<Decision> {
         let gap = self.missing.get_mut(path.origin)?;
+        if seen.traffic(path.origin).is_none() {
+            gap.forget_dropped(cx.routes);
+        }
         if !gap.is_owed(first) || !cx.routes.has_feature(node, FEATURE_BROADCAST_PROBES) {
             return self.request(cx, seen, path, node, extent);
         }

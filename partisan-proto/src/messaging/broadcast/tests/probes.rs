@@ -91,7 +91,8 @@ fn a_probed_neighbor_is_asked_for_the_rest_when_the_debtor_disconnects() {
     let (second, _) = scene.next_request();
     let probed_at = scene.net.now;
     scene.net.disconnect(JOINER, scene.first);
-    assert_eq!(scene.next_request(), (second, COUNT - PROBE));
+    // Its probe is unanswered, so it may have been dropped.
+    assert_eq!(scene.next_request(), (second, COUNT));
     assert!(scene.net.now.since(probed_at) <= ms(1));
 }
 
