@@ -73,6 +73,8 @@ pub(super) struct Offer {
     /// The last message of the backlog that it was asked for in full, or 0.
     pub(super) requested: u64,
     pub(super) probe: Probe,
+    /// Whether the last request to it was a probe, even if that has been forgotten since.
+    pub(super) was_probed: bool,
 }
 
 /// The time that offered messages get to arrive, by eager push or after a request.
@@ -171,6 +173,7 @@ impl Offer {
             asked_at: None,
             requested: 0,
             probe: Probe::Untried,
+            was_probed: false,
         }
     }
 }

@@ -228,7 +228,7 @@ impl Gap {
     }
 
     /// Records a GRAFT for the `wanted` messages, and keeps those that it is to name: the start for a
-    /// probe, and otherwise all that it is not sending for its probe.
+    /// probe, and otherwise all, except those of a probe that it has begun to answer.
     pub(super) fn on_request(
         &mut self,
         cx: &mut Env<'_>,
@@ -237,7 +237,7 @@ impl Gap {
         wanted: &mut Vec<u64>,
         is_probe: bool,
     ) {
-        // An unanswered probe may have been dropped.
+        // An unanswered probe may have been dropped. This request counts as an attempt already.
         let answered = self.offer(node).filter(|offer| !is_probe && offer.attempts <= 1);
         let probed = answered.map_or(0, |offer| offer.probe.last());
         if wanted.first().is_some_and(|first| !self.is_owed(*first)) {
@@ -247,6 +247,7 @@ impl Gap {
         let replies = count_replies(sources, self, node);
         let Some(offer) = self.offer(node) else { return };
         if is_probe && wanted.len() > MIN_PROBE {
+            offer.was_probed = true;
             let length = offer.start_probe(cx.now, wanted, replies);
             return wanted.truncate(length);
         }
@@ -285,8 +286,7 @@ impl Offer {
         self.probe = Probe::Untried;
     }
 
-    /// Whether the last request to it was a probe.
-    pub(super) fn is_probed(&self) -> bool {
+    fn is_probed(&self) -> bool {
         self.probe != Probe::Untried
     }
 

@@ -265,7 +265,7 @@ impl Repair {
         };
         offer.attempts = offer.attempts.min(1);
         // The notice of a probe says nothing about the rest of the backlog.
-        if !offer.is_probed()
+        if !offer.was_probed
             && let Some(request) = &mut gap.request
         {
             // After a quarter of the cache's age limit, other neighbors still have the message.
@@ -440,6 +440,7 @@ impl Repair {
         extent: Extent,
     ) -> Option<Decision> {
         let gap = self.missing.get_mut(path.origin)?;
+        // A request for the application's messages waits for the lane instead.
         if seen.traffic(path.origin).is_none() {
             gap.forget_dropped(cx.routes);
         }
@@ -499,6 +500,7 @@ impl Repair {
         let offer = gap.offer(node)?;
         offer.attempts += 1;
         offer.asked_at = Some(cx.now);
+        offer.was_probed = false;
         let attempts = offer.attempts;
         if attempts > MAX_ATTEMPTS {
             // Its next status renews the offer.

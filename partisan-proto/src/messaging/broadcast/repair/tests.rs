@@ -266,3 +266,13 @@ fn the_warning_of_a_debtor_does_not_end_the_probe_of_another_neighbor() {
     assert_eq!(repair.on_warning(&mut solo.cx(), seen, path(trees), debtor), None);
     assert!(repair.on_warning(&mut solo.cx(), seen, path(trees), third).is_some());
 }
+
+#[test]
+fn the_notice_of_a_forgotten_probe_does_not_delay_the_backlog() {
+    let (mut receiver, [_, second, third]) = probing();
+    receiver.repair.on_lane_opened(second);
+    let noticed_at = receiver.solo.cx().now;
+    assert!(receiver.repair.on_in_transit(&receiver.solo.cx(), second, message(7, 1).id));
+    assert_eq!(receiver.decide(), graft(third, 1..=6));
+    assert!(receiver.solo.cx().now.since(noticed_at) < Duration::from_secs(1));
+}
