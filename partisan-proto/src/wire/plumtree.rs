@@ -8,7 +8,7 @@ use super::{Bounded, MAX_KEY};
 use crate::types::{HandlerId, Instance, MessageId};
 
 /// The feature bit of nodes that keep a backlog cached after a GRAFT for its start, so that the rest can be
-/// requested later.
+/// requested later. Between two such nodes, a GRAFT also waits for a lane that is not open yet.
 pub(crate) const FEATURE_BROADCAST_PROBES: u64 = 1 << 24;
 
 /// The maximum number of heartbeats in one message.

@@ -6,7 +6,8 @@
 //! its other links, so it passes the marks on too.
 //!
 //! A marked message expires at 1.5 times `cache.age`, so that one that is fetched at the last moment still
-//! reaches the nodes further on. The spacing of marks and the cleanup timer each add up to a quarter.
+//! reaches the nodes further on. The spacing of marks and the cleanup timer each add up to a quarter. Only a
+//! message that a slow neighbor has requested stays longer, until that neighbor has it.
 
 use alloc::vec::Vec;
 
@@ -112,7 +113,7 @@ impl Ages {
     /// Evicts the messages that are too old. Their marks stay longer, for those that are still in flight.
     pub(super) fn expire(&mut self, now: Instant, cache: &mut Cache, max_age: Duration) {
         if !self.is_empty() {
-            cache.evict_if(|last| self.age(now, last) >= max_age.saturating_add(max_age / 2));
+            cache.evict_if(|_, last| self.age(now, last) >= max_age.saturating_add(max_age / 2));
             self.marks.retain(|_, age| age.at(now) < max_age.saturating_mul(2));
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use partisan_proto::Config;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{LocalCluster, Node};
+use partisan_tokio::{LocalCluster, Node, Process, SpawnOptions};
 use tokio::time::Instant;
 
 use crate::support::{MINUTE, Outcome, SECOND, ms, pass, start_unjoined};
@@ -30,28 +30,46 @@ struct Backlog {
     age: Duration,
     /// For how long the caches keep it.
     max_age: Duration,
+    /// One way, between any two nodes.
+    latency: Duration,
+    /// How many members the sender adds to a group first. Their news is a part of its backlog.
+    members: usize,
 }
 
-const BACKLOG: Backlog =
-    Backlog { count: COUNT, size: 1_000, age: ms(20_000), max_age: ms(120_000) };
+const BACKLOG: Backlog = Backlog {
+    count: COUNT,
+    size: 1_000,
+    age: ms(20_000),
+    max_age: ms(120_000),
+    latency: LATENCY,
+    members: 0,
+};
 
 /// The holders of a backlog, and a node that has just connected to all of them.
 struct Scene {
     cluster: LocalCluster,
+    _users: Vec<Process>,
 }
 
 impl Scene {
     async fn start(simulation: &Simulation, backlog: Backlog) -> Outcome<Self> {
-        let Backlog { count, size, age, max_age } = backlog;
+        let Backlog { count, size, age, max_age, latency, members } = backlog;
         let mut config: Config = serde_json::from_str(r#"{"manager": {"static": {}}}"#)?;
         config.broadcast.cache.age = max_age;
-        _ = simulation.network().clone().latency(LATENCY, LATENCY);
-        let cluster = start_unjoined(simulation, HOLDERS + 2, config).await?;
+        _ = simulation.network().clone().latency(latency, latency);
+        let cluster = start_unjoined(simulation, HOLDERS + 3, config).await?;
         for holder in 1..HOLDERS {
             cluster.node(holder).sync_join(cluster.contact(0), MINUTE).await?;
         }
         // With a neighbor of its own, the joiner does not take the backlog for history.
         cluster.node(HOLDERS).sync_join(cluster.contact(HOLDERS + 1), MINUTE).await?;
+        let mut users = Vec::new();
+        for _ in 0..members {
+            let user = cluster.node(0).attach(SpawnOptions::default()).await?;
+            cluster.node(0).group("users").await?.join(user.id()).await?;
+            users.push(user);
+            pass(ms(100)).await;
+        }
         for _ in 0..count {
             cluster.node(0).broadcast("default", &"x".repeat(size)).await?;
             pass(SECOND / count as u32).await;
@@ -61,7 +79,7 @@ impl Scene {
         for holder in 0..HOLDERS {
             cluster.node(HOLDERS).join(cluster.contact(holder)).await?;
         }
-        Ok(Self { cluster })
+        Ok(Self { cluster, _users: users })
     }
 
     fn joiner(&self) -> &Node {
@@ -105,9 +123,10 @@ fn repair_times(
     for holder in 0..HOLDERS {
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
             let scene = Scene::start(&simulation, backlog).await?;
+            let sent = scene.cluster.node(0).counters().protocol.broadcast.sent;
             let began = scene.until_requested().await;
             fault(&simulation, scene.cluster.node(holder), scene.joiner());
-            scene.until_received(backlog.count).await;
+            scene.until_received(sent).await;
             times.lock().unwrap().push(began.elapsed());
             Ok(())
         });
@@ -123,6 +142,19 @@ fn a_dead_first_neighbor_costs_one_timeout_and_the_round_trip_of_a_probe() {
         repair_times(BACKLOG, |simulation, holder, _| simulation.network().crash(holder.id()));
     assert!(healthy <= ROUND_TRIP + ms(10), "{healthy:?}");
     assert!(dead > 2 * ROUND_TRIP && dead <= healthy + TIMEOUT + ROUND_TRIP + ms(10), "{dead:?}");
+}
+
+/// So far away, the first requests arrive before the lanes are open. That takes one more round trip.
+#[test]
+fn a_late_lane_delays_a_backlog_only_until_it_opens() {
+    let latency = ms(200);
+    for members in [0, 20] {
+        let backlog = Backlog { latency, members, ..BACKLOG };
+        let (healthy, dead) =
+            repair_times(backlog, |simulation, holder, _| simulation.network().crash(holder.id()));
+        assert!(healthy > 2 * latency + ms(10) && healthy <= 4 * latency, "{healthy:?}");
+        assert!(dead <= healthy + TIMEOUT + 2 * latency, "{healthy:?}, {dead:?}");
+    }
 }
 
 /// The holder says that such messages are in transit, which holds only for the probe.
@@ -202,6 +234,27 @@ fn a_slow_link_loses_nothing_of_a_backlog_that_is_about_to_expire() {
         simulation.network().limit_region_bandwidth(&holders, &[scene.joiner().id()], Some(2_500));
         pass(3 * MINUTE).await;
         assert_eq!(scene.received(), COUNT);
+        Ok(())
+    });
+}
+
+/// Only a part of it fits into the first window, and the transfer takes five minutes.
+#[test]
+fn a_neighbor_keeps_a_backlog_until_it_has_sent_it() {
+    Sweep::new(tier::seeds(0..2)).once().run(async |simulation: Simulation| -> Outcome {
+        let backlog = Backlog { count: 400, size: 10_000, ..BACKLOG };
+        let scene = Scene::start(&simulation, backlog).await?;
+        scene.limit_links(&simulation, |_| 12_000);
+        pass(10 * MINUTE).await;
+        assert_eq!(scene.received(), backlog.count);
+
+        // Then it expires, so a node that joins later gets nothing of it.
+        let late = scene.cluster.node(HOLDERS + 2);
+        for holder in 0..HOLDERS {
+            late.sync_join(scene.cluster.contact(holder), MINUTE).await?;
+        }
+        pass(10 * SECOND).await;
+        assert_eq!(late.counters().protocol.broadcast.received, 0);
         Ok(())
     });
 }

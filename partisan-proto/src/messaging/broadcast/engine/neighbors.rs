@@ -52,7 +52,7 @@ impl Engine {
                 }
             }
             Change::LaneOpened { node } => {
-                self.repair.on_lane_opened(node);
+                self.flow.resume_requests(cx, &self.log, node);
                 self.flow.send_unsent(cx, &mut self.log, node);
             }
             Change::LaneClosed { node, .. } => self.on_lane_closed(cx, node),

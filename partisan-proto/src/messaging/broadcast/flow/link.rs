@@ -7,7 +7,7 @@ use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::links::{has_flow_control, is_origin};
 use crate::types::ordered::OrderedMap;
 use crate::types::ranges::Ranges;
-use crate::types::{Duration, Instance, Instant, NodeId};
+use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
 use crate::wire::{Announcement, Progress};
 
 /// The usual size of the IHAVE for a stored message without its key, in bytes.
@@ -31,6 +31,8 @@ pub(crate) struct Link {
     pub(super) last_served: Option<Instance>,
     /// When more of the unsent messages may be sent, after a whole dose has been.
     pub(super) next_dose_at: Option<Instant>,
+    /// The library's messages that it has requested while their lane was not open, and when it last did.
+    pub(super) awaiting_lane: OrderedMap<MessageId, Instant>,
     /// Whether it receives fast enough to be waited for.
     pub(super) meter: Meter,
     /// Whether it was told that this node is shutting down.
@@ -52,6 +54,8 @@ pub(super) struct Cursor {
     pub(super) push: Option<bool>,
     /// The messages that wait for credit or for the lane.
     pub(super) unsent: Ranges,
+    /// The last message of the application that its GRAFTs have named, or 0.
+    pub(super) requested: u64,
     /// The messages that count as in flight. This node polls for them, and offers them even after their
     /// eviction.
     pub(super) sent: Ranges,
@@ -155,6 +159,14 @@ impl Cursor {
         if is_live_next || !has_short_queue { live } else { oldest }
     }
 
+    /// The messages up to `requested` that the neighbor may still lack. They need not be queued any more,
+    /// because it may return to this node after it has tried another supplier.
+    pub(super) fn owed(&self) -> Option<(u64, u64)> {
+        let first_live = self.received.saturating_add(1);
+        let first = self.unsent.first_from(0).map_or(first_live, |unsent| unsent.min(first_live));
+        (first <= self.requested).then_some((first, self.requested))
+    }
+
     /// Drops the credit that the neighbor gave while the origin was busy.
     pub(super) fn reset_credit(&mut self) {
         self.credit = self.credit.min(INITIAL_WINDOW);
@@ -183,6 +195,7 @@ impl Link {
             parked: OrderedMap::new(),
             last_served: None,
             next_dose_at: None,
+            awaiting_lane: OrderedMap::new(),
             meter: Meter::default(),
             knows_of_shutdown: false,
         }
@@ -214,6 +227,13 @@ impl Link {
                 cursor.sent.insert_range(first, last);
             }
         }
+    }
+
+    /// Forgets the requests that have waited so long for a lane that the neighbor has asked again, here or
+    /// elsewhere. No acknowledgment would say that it has got these messages.
+    pub(super) fn forget_stale_requests(&mut self, cx: &Env<'_>) {
+        let timeout = cx.config.broadcast.max_graft_timeout;
+        self.awaiting_lane.retain(|_, asked_at| cx.now.since(*asked_at) <= timeout);
     }
 
     pub(crate) const fn on_round_trip(&mut self, span: Duration) {

@@ -3,6 +3,9 @@
 //! A requested message may take far longer than a round trip, if it is large or behind many others. The node
 //! then sends another IHAVE whose hop count is [`Announcement::IN_TRANSIT`], and the requester keeps waiting instead
 //! of asking another neighbor. Nodes before 0.1.5 treat it as a duplicate IHAVE.
+//!
+//! The requester may ask no other neighbor for the same backlog. So a GRAFT waits for a lane that is not open yet,
+//! and the application's messages that it names are *owed*: they do not expire while the requester is receiving.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,9 +15,12 @@ use super::lanes::is_temporary;
 use crate::messaging::broadcast::control::replayed;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::log::Log;
+use crate::types::ordered::OrderedMap;
 use crate::types::ranges::Ranges;
-use crate::types::{Bounded, Instance, MessageId, NodeId};
-use crate::wire::{Announcement, BroadcastMessage, PlumtreeMessage, StatusKind, Wanted};
+use crate::types::{Bounded, CommandError, Instance, MessageId, NodeId};
+use crate::wire::{
+    Announcement, BroadcastMessage, FEATURE_BROADCAST_PROBES, PlumtreeMessage, StatusKind, Wanted,
+};
 
 /// The size from which a requested message is announced as in transit, in bytes.
 const LARGE_PAYLOAD: usize = 32 << 10;
@@ -32,6 +38,7 @@ impl FlowControl {
     ) {
         let mut not_found = Vec::new();
         let mut in_transit = Vec::new();
+        let mut awaiting_lane = Vec::new();
         let mut library_ids = Vec::new();
         let mut library_bytes = 0;
         let mut are_all_sent = true;
@@ -42,12 +49,19 @@ impl FlowControl {
                 && !cx.handlers.is_library(handler)
             {
                 self.queue_unsent(cx, log, from, id.origin, (id.sequence, id.sequence));
+                if let Some(cursor) = self.cursor(from, id.origin) {
+                    cursor.requested = cursor.requested.max(id.sequence);
+                }
                 if len >= LARGE_PAYLOAD
                     && self.lanes.select(cx, from, (id, handler), hops, len).is_ok()
                 {
                     in_transit.push(id);
                 }
             } else if let Some(message) = log.cache().get(id) {
+                if self.must_await_lane(cx, from, &message) {
+                    awaiting_lane.push(id);
+                    continue;
+                }
                 library_ids.push(id);
                 library_bytes += message.payload.len();
                 are_all_sent &= self.send_requested(cx, log, from, replayed(message));
@@ -60,6 +74,7 @@ impl FlowControl {
             self.send_hole(cx, log, from, *first);
         }
         send_not_found(cx, from, not_found);
+        self.await_lane(cx, from, &awaiting_lane);
 
         // Many messages of the library take as long as a large one. A notice covers the rest of its
         // request, so it would delay the retry of one that was held back.
@@ -71,6 +86,31 @@ impl FlowControl {
         // with the lane.
         in_transit.dedup_by_key(|id| id.origin);
         in_transit.into_iter().for_each(|id| send_in_transit(cx, from, id));
+    }
+
+    /// Whether a requested message of the library is to be sent when its lane opens. A node before 0.1.12
+    /// asks the next neighbor for everything meanwhile, so it would get a copy from each.
+    fn must_await_lane(&self, cx: &Env<'_>, node: NodeId, message: &BroadcastMessage) -> bool {
+        let BroadcastMessage { id, handler, hops, .. } = *message;
+        let lane = self.lanes.select(cx, node, (id, handler), hops, message.frame_len());
+        lane == Err(CommandError::LaneDown(node))
+            && cx.routes.has_feature(node, FEATURE_BROADCAST_PROBES)
+    }
+
+    fn await_lane(&mut self, cx: &mut Env<'_>, node: NodeId, ids: &[MessageId]) {
+        let Some(link) = self.links.get_mut(&node).filter(|_| !ids.is_empty()) else { return };
+        cx.counters.held_back += ids.len() as u64;
+        link.forget_stale_requests(cx);
+        link.awaiting_lane.extend(ids.iter().map(|id| (*id, cx.now)));
+    }
+
+    /// Serves the requests that were waiting for a lane to this neighbor.
+    pub(crate) fn resume_requests(&mut self, cx: &mut Env<'_>, log: &Log, node: NodeId) {
+        let Some(link) = self.links.get_mut(&node) else { return };
+        link.forget_stale_requests(cx);
+        let ids = core::mem::take(&mut link.awaiting_lane);
+        let wanted = Vec::from_iter(ids.keys().map(|id| Wanted { id: *id, subject: None }));
+        self.on_graft(cx, log, node, &wanted, |_, _| false);
     }
 
     /// Queues the requested messages that are not in flight, and denies those that are not cached.
@@ -100,6 +140,21 @@ impl FlowControl {
 
         cx.counters.not_found = cx.counters.not_found.saturating_add(wanted.count());
         self.send_ranges(cx, log, from, StatusKind::NotFound, origin, &wanted);
+    }
+
+    /// The messages that neighbors have named in GRAFTs, and are still receiving.
+    pub(crate) fn owed(&self, cx: &Env<'_>) -> OrderedMap<Instance, Ranges> {
+        let mut owed = OrderedMap::<_, Ranges>::new();
+        for link in
+            self.links.values().filter(|it| it.meter.is_receiving(cx.now, &cx.config.broadcast))
+        {
+            for (origin, cursor) in link.cursors.iter() {
+                if let Some((first, last)) = cursor.owed() {
+                    owed.entry(*origin).or_default().insert_range(first, last);
+                }
+            }
+        }
+        owed
     }
 
     /// Removes the messages from a request that are probably on their way. If the link has been stuck

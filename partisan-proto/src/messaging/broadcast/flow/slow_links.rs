@@ -148,7 +148,12 @@ impl Meter {
 
     /// Whether bytes are in flight, and have not been stuck for so long that they must be lost.
     pub(super) fn has_in_flight(&self, now: Instant, config: &BroadcastConfig) -> bool {
-        self.in_flight > 0 && now.since(self.arrived_at) < config.cache.age
+        self.in_flight > 0 && self.is_receiving(now, config)
+    }
+
+    /// Whether bytes have arrived, or have begun their flight, within the cache's age limit.
+    pub(super) fn is_receiving(&self, now: Instant, config: &BroadcastConfig) -> bool {
+        now.since(self.arrived_at) < config.cache.age
     }
 
     /// Whether more bytes would soon arrive, instead of building a queue in front of later messages. Those

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use crate::config::CacheConfig;
 use crate::messaging::broadcast::run::{Run, follows, id_after, last_id};
 use crate::types::ordered::OrderedMap;
+use crate::types::ranges::Ranges;
 use crate::types::{Duration, HandlerId, Instance, Instant, MessageId, NodeId};
 use crate::wire::{BatchBuilder, BatchCursor, BroadcastMessage, MAX_BATCH_MESSAGES, Range};
 
@@ -46,6 +47,8 @@ pub(crate) struct Cache {
     bytes: usize,
     /// Until when a neighbor may request the rest of a backlog.
     deferred_until: Option<Instant>,
+    /// The messages that neighbors were waiting for at the last cleanup. Only the size limits evict them.
+    owed: OrderedMap<Instance, Ranges>,
 }
 
 /// The pinned messages of one origin.
@@ -230,14 +233,45 @@ impl Cache {
         (count, bytes as u64 + count as u64 * SHARED_OVERHEAD)
     }
 
-    /// Removes messages that have reached the age limit.
+    /// Removes messages that have reached the age limit, up to the first that is owed.
     pub(crate) fn expire(&mut self, now: Instant, config: &CacheConfig) {
-        let is_deferred = self.deferred_until.is_some_and(|until| now < until);
-        let grace = if is_deferred { config.age / 4 } else { Duration::ZERO };
-        let max_age = config.age.saturating_add(grace);
-        while self.order.front().is_some_and(|(at, _)| now.since(*at) >= max_age) {
+        let max_age = self.max_age(now, config);
+        while self
+            .order
+            .front()
+            .is_some_and(|(at, id)| now.since(*at) >= max_age && !self.is_owed(*id))
+        {
             self.evict_oldest();
         }
+    }
+
+    /// Removes all messages that have reached the age limit, except the `owed` ones. Those do not expire
+    /// until the next call.
+    pub(crate) fn expire_except(
+        &mut self,
+        owed: OrderedMap<Instance, Ranges>,
+        now: Instant,
+        config: &CacheConfig,
+    ) {
+        self.owed = owed;
+        self.expire(now, config);
+        if !self.owed.is_empty() {
+            let max_age = self.max_age(now, config);
+            self.evict_if(|arrived_at, _| now.since(arrived_at) >= max_age);
+        }
+    }
+
+    fn max_age(&self, now: Instant, config: &CacheConfig) -> Duration {
+        let is_deferred = self.deferred_until.is_some_and(|until| now < until);
+        config.age.saturating_add(if is_deferred { config.age / 4 } else { Duration::ZERO })
+    }
+
+    /// Whether any message of the entry with this key is owed.
+    fn is_owed(&self, id: MessageId) -> bool {
+        let first_owed = self.owed.get(&id.origin).and_then(|owed| owed.first_from(id.sequence));
+        first_owed.is_some_and(|first| {
+            self.entries.get(&id).is_some_and(|entry| first <= entry.last_id().sequence)
+        })
     }
 
     /// Raises the age limit by one cleanup interval for a while, so that what is cached now stays.
@@ -245,10 +279,11 @@ impl Cache {
         self.deferred_until = Some(until);
     }
 
-    /// Evicts the entries whose last message is too old, whenever they arrived.
-    pub(crate) fn evict_if(&mut self, is_too_old: impl Fn(MessageId) -> bool) {
+    /// Evicts the entries that are too old and not owed. `is_too_old` gets the arrival and the last message of each.
+    pub(crate) fn evict_if(&mut self, is_too_old: impl Fn(Instant, MessageId) -> bool) {
         for (at, id) in core::mem::take(&mut self.order) {
-            match self.entries.get(&id).is_some_and(|entry| is_too_old(entry.last_id())) {
+            let is_old = self.entries.get(&id).is_some_and(|entry| is_too_old(at, entry.last_id()));
+            match is_old && !self.is_owed(id) {
                 true => self.evict(id),
                 false => self.order.push_back((at, id)),
             }
@@ -734,6 +769,27 @@ mod tests {
             cache.release(all[29].id, &mut pins);
             assert!(cache.is_empty() && pins.weight() == 0);
         }
+    }
+
+    #[test]
+    fn an_owed_message_outlasts_the_age_limit_but_not_the_size_limit() {
+        let config = CacheConfig { messages: 5, ..CacheConfig::default() };
+        let mut cache = Cache::default();
+        for sequence in 1..=5 {
+            insert(&mut cache, &message(1, sequence, 10), Instant::from_secs(sequence), &config);
+        }
+
+        let late = Instant::from_secs(5) + config.age;
+        let origin = net::message(1, 1).id.origin;
+        let mut owed = OrderedMap::new();
+        owed.insert(origin, Ranges::from_iter([(2, 4)]));
+        cache.expire_except(owed, late, &config);
+        assert_eq!(ranges(&cache), [(2, 4)]);
+        (6..=8).for_each(|it| _ = insert(&mut cache, &message(1, it, 10), late, &config));
+        assert_eq!(ranges(&cache), [(3, 4), (6, 8)]);
+
+        cache.expire_except(OrderedMap::new(), late, &config);
+        assert_eq!(ranges(&cache), [(6, 8)]);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! clearly faster than the debtors send their replies is asked for the rest, one round trip later than
 //! without a probe. A dead debtor sends nothing, so any answer beats it. Once nobody owes the backlog, a
 //! probed neighbor is asked for the rest at once. Nodes before 0.1.12 get no probes, because their caches
-//! could expire before that request.
+//! could expire before that request. They owe nothing either, because they drop requests while a lane is opening.
 //!
 //! Replies count for all origins together, because one origin's backlog waits behind the others'. A
 //! supplier owes nothing, because it drops its queue when it is replaced. But a backlog that arrives makes
@@ -17,11 +17,12 @@ use alloc::vec::Vec;
 
 use super::missing::{Gap, Offer};
 use super::{Repair, Source};
-use crate::interface::{Change, Routes};
+use crate::interface::Change;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::run::{Run, last_id, message_count};
 use crate::types::ordered::OrderedMap;
-use crate::types::{ChannelId, Duration, Instance, Instant, MessageId, NodeId};
+use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
+use crate::wire::FEATURE_BROADCAST_PROBES;
 
 /// A neighbor's first probe is for one in this many messages, so that even a dozen neighbors send less than
 /// one more copy. Later ones are as short as possible, because their number grows with the transfer's time.
@@ -102,15 +103,6 @@ impl Repair {
         self.on_answered(cx, from, origin, (sequence, last_id(run).sequence));
     }
 
-    /// Forgets the unanswered requests to a neighbor, because without a lane it drops those for messages of
-    /// the library.
-    pub(crate) fn on_lane_opened(&mut self, node: NodeId) {
-        for origin in self.missing.origins() {
-            let offer = self.missing.get_mut(origin).and_then(|gap| gap.offer(node));
-            offer.into_iter().filter(|offer| offer.attempts > 0).for_each(Offer::forget_requests);
-        }
-    }
-
     /// From when a neighbor counts as no longer replying, and the bytes of its last reply.
     fn last_reply(&self, cx: &Env<'_>, node: NodeId) -> Option<(Instant, u64)> {
         let source = self.sources.get(&node)?;
@@ -138,8 +130,8 @@ impl Repair {
             .filter(|at| cx.now < *at)
     }
 
-    /// Judges a neighbor's probe, if it has now sent or denied the last message of it. A long probe is
-    /// judged sooner, before the rest expires. That of a debtor is not: it may be behind earlier replies.
+    /// Judges a neighbor's probe, if it has now sent or denied the last message of it. A long probe can
+    /// win sooner, before the rest expires. That of a debtor cannot: it may be behind earlier replies.
     pub(super) fn on_answered(
         &mut self,
         cx: &Env<'_>,
@@ -154,7 +146,8 @@ impl Repair {
         };
         let elapsed = cx.now.since(since);
         let is_long = offer.requested == 0 && elapsed >= cx.config.broadcast.max_graft_timeout;
-        if !(first..=last).contains(&end) && !is_long {
+        let is_complete = (first..=last).contains(&end);
+        if !is_complete && !is_long {
             return;
         }
 
@@ -173,6 +166,10 @@ impl Repair {
         // A debtor that has sent more than the probe is still working on earlier requests.
         let has_queue = offer.requested >= end && now.own_messages > before.own_messages + length;
         let is_faster = has_higher_rate && !has_queue;
+        // The rest of this probe would seem to be a prompt answer to the next one.
+        if !is_faster && !is_complete {
+            return;
+        }
 
         let Some(gap) = self.missing.get_mut(origin) else { return };
         let Some(offer) = gap.offer(from) else { return };
@@ -215,13 +212,6 @@ impl Gap {
         candidates.min_by_key(rank).map(|it| it.node)
     }
 
-    /// Forgets the requests to neighbors without a lane for the library's messages, which drop them.
-    pub(super) fn forget_dropped(&mut self, routes: &Routes) {
-        let has_no_lane =
-            |it: &&mut Offer| routes.lane(it.node, ChannelId::DEFAULT, None, 0, |_| 0).is_err();
-        self.offers.iter_mut().filter(has_no_lane).for_each(Offer::forget_requests);
-    }
-
     /// Forgets all debts and probes, because a supplier takes over.
     pub(super) fn on_supplier(&mut self) {
         self.offers.iter_mut().for_each(Offer::forget_requests);
@@ -248,12 +238,15 @@ impl Gap {
         let Some(offer) = self.offer(node) else { return };
         if is_probe && wanted.len() > MIN_PROBE {
             offer.was_probed = true;
-            let length = offer.start_probe(cx.now, wanted, replies);
-            return wanted.truncate(length);
+            return offer.start_probe(cx.now, wanted, replies);
         }
-        offer.requested = wanted.last().copied().unwrap_or_default();
+        let can_owe = cx.routes.has_feature(node, FEATURE_BROADCAST_PROBES);
+        offer.requested = wanted.last().copied().filter(|_| can_owe).unwrap_or_default();
         offer.probe = Probe::Untried;
-        wanted.retain(|sequence| *sequence > probed);
+        // Once the probe's last message has arrived, the missing ones before it are not on their way.
+        if wanted.contains(&probed) {
+            wanted.retain(|sequence| *sequence > probed);
+        }
 
         // A probe is judged by its round trip, which must be measured before the backlog fills the link.
         for &Offer { node, .. } in self.offers.iter().filter(|_| wanted.len() >= MIN_MEASURED) {
@@ -265,20 +258,19 @@ impl Gap {
 }
 
 impl Offer {
-    /// Starts a probe or repeats an unanswered one. Returns for how many of the `wanted` messages it is.
-    fn start_probe(&mut self, since: Instant, wanted: &[u64], replies: Replies) -> usize {
+    /// Starts a probe or repeats an unfinished one, and keeps the `wanted` messages that the GRAFT is to name.
+    fn start_probe(&mut self, since: Instant, wanted: &mut Vec<u64>, replies: Replies) {
         let length = match self.probe {
-            Probe::Running { last, replies: before, .. } if wanted.contains(&last) => {
-                // If it has begun to reply, one message shows whether it has dropped the others.
-                let has_replied = replies.own_messages > before.own_messages;
-                return if has_replied { 1 } else { wanted.partition_point(|it| *it <= last) };
+            // It is probably on its way. If it was dropped, its last message is enough to end it.
+            Probe::Running { last, .. } if wanted.contains(&last) => {
+                return wanted.retain(|sequence| *sequence == last);
             }
             Probe::Untried if self.requested == 0 => (wanted.len() / PROBE_DIVISOR).max(MIN_PROBE),
             _ => MIN_PROBE,
         };
+        wanted.truncate(length);
         let last = wanted[length - 1];
         self.probe = Probe::Running { last, length: length as u64, since, replies };
-        length
     }
 
     pub(super) const fn forget_requests(&mut self) {

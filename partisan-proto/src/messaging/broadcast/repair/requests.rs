@@ -439,11 +439,7 @@ impl Repair {
         first: u64,
         extent: Extent,
     ) -> Option<Decision> {
-        let gap = self.missing.get_mut(path.origin)?;
-        // A request for the application's messages waits for the lane instead.
-        if seen.traffic(path.origin).is_none() {
-            gap.forget_dropped(cx.routes);
-        }
+        let gap = self.missing.get(path.origin)?;
         if !gap.is_owed(first) || !cx.routes.has_feature(node, FEATURE_BROADCAST_PROBES) {
             return self.request(cx, seen, path, node, extent);
         }

@@ -225,15 +225,28 @@ fn a_neighbor_whose_cache_has_lost_the_probe_is_asked_for_the_rest_at_once() {
 }
 
 #[test]
-fn a_request_that_precedes_the_lane_leaves_no_debt() {
-    let (mut receiver, mut holders) = Receiver::new();
-    holders.sort();
-    for holder in holders {
-        (1..=96).for_each(|sequence| receiver.announce(holder, sequence));
-    }
-    assert_eq!(receiver.decide(), graft(holders[0], 1..=96));
-    receiver.repair.on_lane_opened(holders[0]);
-    assert_eq!(receiver.decide(), graft(holders[1], 1..=96));
+fn an_unfinished_probe_is_repeated_by_its_last_message() {
+    let (mut receiver, [debtor, second, third]) = probing();
+    assert_eq!(receiver.decide(), graft(third, 1..=6));
+    assert_eq!(receiver.decide(), graft(debtor, 1..=4));
+    assert_eq!(receiver.decide(), graft(second, 6..=6));
+
+    // The others were dropped, so they are part of the rest.
+    receiver.arrive(second, 6);
+    let named = Vec::from_iter((1..=96).filter(|sequence| *sequence != 6));
+    let tree = Some(TreeId::Shared);
+    assert_eq!(receiver.decide(), Some(Decision::Graft { node: second, tree, named }));
+}
+
+#[test]
+fn the_end_of_a_long_probe_does_not_count_as_a_prompt_answer() {
+    let (mut receiver, [debtor, second, third]) = probing();
+    receiver.solo.pass(BroadcastConfig::default().max_graft_timeout);
+    receiver.arrive(debtor, 1);
+    receiver.arrive(second, 2);
+    assert!(matches!(receiver.decide(), Some(Decision::Graft { node, .. }) if node == third));
+    assert!(matches!(receiver.decide(), Some(Decision::Graft { node, .. }) if node == debtor));
+    assert_eq!(receiver.decide(), graft(second, 6..=6));
 }
 
 /// A receiver that has asked its only holder for 96 messages, and then probed it.
@@ -270,7 +283,7 @@ fn the_warning_of_a_debtor_does_not_end_the_probe_of_another_neighbor() {
 #[test]
 fn the_notice_of_a_forgotten_probe_does_not_delay_the_backlog() {
     let (mut receiver, [_, second, third]) = probing();
-    receiver.repair.on_lane_opened(second);
+    receiver.repair.on_replies_lost(&receiver.solo.cx(), second);
     let noticed_at = receiver.solo.cx().now;
     assert!(receiver.repair.on_in_transit(&receiver.solo.cx(), second, message(7, 1).id));
     assert_eq!(receiver.decide(), graft(third, 1..=6));

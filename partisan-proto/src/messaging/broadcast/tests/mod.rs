@@ -7,6 +7,7 @@ mod exchange;
 mod flow;
 mod former_origins;
 mod hostile;
+mod late_lanes;
 mod losses;
 pub(crate) mod net;
 mod parents;

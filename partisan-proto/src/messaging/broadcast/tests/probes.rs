@@ -85,6 +85,14 @@ fn a_neighbor_of_an_earlier_release_is_asked_for_everything() {
     assert!(second != scene.first && count == COUNT, "{count} from {second}");
 }
 
+/// It may have dropped the request, because its lane was not open.
+#[test]
+fn a_neighbor_of_an_earlier_release_is_replaced_without_a_probe() {
+    let first = Scene::new(&[]).first;
+    let mut scene = Scene::new(&[first]);
+    assert_eq!((scene.first, scene.next_request().1), (first, COUNT));
+}
+
 #[test]
 fn a_probed_neighbor_is_asked_for_the_rest_when_the_debtor_disconnects() {
     let mut scene = Scene::new(&[]);
@@ -100,10 +108,8 @@ fn a_probed_neighbor_is_asked_for_the_rest_when_the_debtor_disconnects() {
 fn silent_neighbors_get_only_probes_until_one_answers() {
     let mut scene = Scene::new(&[]);
     scene.net.filter = Box::new(|_, _, frame| !matches!(frame, Frame::Broadcast(_)));
-    for _ in 0..2 * HOLDERS.len() {
-        let (node, count) = scene.next_request();
-        assert_eq!(count, if node == scene.first { MIN_PROBE } else { PROBE });
-    }
+    let counts = [(); 2 * HOLDERS.len()].map(|()| scene.next_request().1);
+    assert_eq!(counts, [PROBE, PROBE, MIN_PROBE, 1, 1, 1]);
 
     scene.net.filter = Box::new(|_, _, _| true);
     scene.net.advance(Duration::from_secs(10));

@@ -1,0 +1,62 @@
+//! A request for the library's messages waits for the holder's lane, as one for the application's does.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::net::{Net, ms};
+use crate::config::BroadcastConfig;
+use crate::interface::declaration;
+use crate::types::{Duration, HandlerId, MessageId};
+use crate::wire::FEATURE_FLOW;
+
+const HOLDER: usize = 0;
+const JOINER: usize = 1;
+
+/// The holder has just got the joiner's only request, and has no lane to it.
+fn requested(is_joiner_old: bool) -> (Net, Vec<MessageId>) {
+    let mut net = Net::new(3);
+    net.connect(HOLDER, 2);
+    let handler = HandlerId::of_library(declaration::handlers().next().unwrap());
+    let ids = Vec::from_iter((0..20).map(|_| net.try_broadcast(HOLDER, handler, b"news").unwrap()));
+    net.advance(Duration::from_secs(20));
+
+    net.laneless.insert((HOLDER, JOINER));
+    net.connect(HOLDER, JOINER);
+    if is_joiner_old {
+        net.set_features(HOLDER, JOINER, FEATURE_FLOW);
+    }
+    let has_request = (0..1_000).any(|_| {
+        net.advance(ms(1));
+        net.peers[HOLDER].broadcasts.counters().held_back > 0
+    });
+    assert!(has_request);
+    net.filter = Box::new(|from, _, _| from != JOINER);
+    (net, ids)
+}
+
+fn count_after_opening(mut net: Net, ids: &[MessageId]) -> usize {
+    assert!(!ids.iter().any(|id| net.peers[JOINER].has(*id)));
+    net.open_lanes();
+    net.advance(net.delay);
+    ids.iter().filter(|id| net.peers[JOINER].has(**id)).count()
+}
+
+#[test]
+fn a_request_is_served_when_the_lane_opens() {
+    let (mut net, ids) = requested(false);
+    net.advance(Duration::from_secs(1));
+    assert_eq!(count_after_opening(net, &ids), ids.len());
+}
+
+#[test]
+fn a_request_waits_no_longer_than_the_longest_timeout() {
+    let (mut net, ids) = requested(false);
+    net.advance(BroadcastConfig::default().max_graft_timeout + ms(1));
+    assert_eq!(count_after_opening(net, &ids), 0);
+}
+
+#[test]
+fn the_request_of_an_earlier_release_does_not_wait() {
+    let (net, ids) = requested(true);
+    assert_eq!(count_after_opening(net, &ids), 0);
+}
