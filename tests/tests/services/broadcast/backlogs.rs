@@ -9,7 +9,7 @@ use partisan_sim::tier;
 use partisan_tokio::{LocalCluster, Node, Process, SpawnOptions};
 use tokio::time::Instant;
 
-use crate::support::{MINUTE, Outcome, SECOND, ms, pass, start_unjoined};
+use crate::support::{HOUR, MINUTE, Outcome, SECOND, ms, pass, start_unjoined};
 
 const HOLDERS: usize = 4;
 const COUNT: u64 = 100;
@@ -241,22 +241,24 @@ fn a_slow_link_loses_nothing_of_a_backlog_that_is_about_to_expire() {
 /// Only a part of it fits into the first window, and the transfer takes five minutes.
 #[test]
 fn a_neighbor_keeps_a_backlog_until_it_has_sent_it() {
-    Sweep::new(tier::seeds(0..2)).once().run(async |simulation: Simulation| -> Outcome {
-        let backlog = Backlog { count: 400, size: 10_000, ..BACKLOG };
-        let scene = Scene::start(&simulation, backlog).await?;
-        scene.limit_links(&simulation, |_| 12_000);
-        pass(10 * MINUTE).await;
-        assert_eq!(scene.received(), backlog.count);
+    Sweep::new(tier::seeds(0..2)).deadline(HOUR).once().run(
+        async |simulation: Simulation| -> Outcome {
+            let backlog = Backlog { count: 400, size: 10_000, ..BACKLOG };
+            let scene = Scene::start(&simulation, backlog).await?;
+            scene.limit_links(&simulation, |_| 12_000);
+            pass(10 * MINUTE).await;
+            assert_eq!(scene.received(), backlog.count);
 
-        // Then it expires, so a node that joins later gets nothing of it.
-        let late = scene.cluster.node(HOLDERS + 2);
-        for holder in 0..HOLDERS {
-            late.sync_join(scene.cluster.contact(holder), MINUTE).await?;
-        }
-        pass(10 * SECOND).await;
-        assert_eq!(late.counters().protocol.broadcast.received, 0);
-        Ok(())
-    });
+            // Then it expires, so a node that joins later gets nothing of it.
+            let late = scene.cluster.node(HOLDERS + 2);
+            for holder in 0..HOLDERS {
+                late.sync_join(scene.cluster.contact(holder), MINUTE).await?;
+            }
+            pass(10 * SECOND).await;
+            assert_eq!(late.counters().protocol.broadcast.received, 0);
+            Ok(())
+        },
+    );
 }
 
 /// One of the runs has the caches expire between the probe and the request for the rest.
