@@ -156,8 +156,8 @@ pub struct CacheConfig {
     /// The maximum total size of payloads and keys, in bytes. Default 16 MiB.
     pub bytes: usize,
     /// How long a message stays in the cache. Default 120 s. That is longer than the node needs to
-    /// detect a dead connection. A backlog that a neighbor is still fetching stays longer, within the
-    /// other two limits.
+    /// detect a dead connection. A backlog stays longer, within the other two limits, while a slow neighbor
+    /// that has requested it is catching up. New nodes get it too during that time.
     #[serde(with = "duration_text")]
     pub age: Duration,
 }

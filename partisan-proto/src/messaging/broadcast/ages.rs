@@ -7,7 +7,7 @@
 //!
 //! A marked message expires at 1.5 times `cache.age`, so that one that is fetched at the last moment still
 //! reaches the nodes further on. The spacing of marks and the cleanup timer each add up to a quarter. Only a
-//! message that a slow neighbor has requested stays longer, until that neighbor has it.
+//! message that is owed to a slow neighbor stays longer. New nodes can fetch it meanwhile too.
 
 use alloc::vec::Vec;
 

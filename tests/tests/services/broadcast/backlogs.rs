@@ -261,6 +261,25 @@ fn a_neighbor_keeps_a_backlog_until_it_has_sent_it() {
     );
 }
 
+/// The links carry a quarter of the stream, so the backlog never ends.
+#[test]
+fn a_stream_that_is_too_fast_for_its_link_still_expires() {
+    Sweep::new(tier::seeds(0..2)).deadline(HOUR).once().run(
+        async |simulation: Simulation| -> Outcome {
+            let backlog = Backlog { size: 10_000, ..BACKLOG };
+            let scene = Scene::start(&simulation, backlog).await?;
+            scene.limit_links(&simulation, |_| 12_000);
+            let began = Instant::now();
+            while scene.joiner().counters().protocol.broadcast.missed == 0 {
+                assert!(began.elapsed() < 3 * backlog.max_age, "no loss is reported");
+                scene.cluster.node(0).broadcast("default", &"x".repeat(backlog.size)).await?;
+                pass(ms(200)).await;
+            }
+            Ok(())
+        },
+    );
+}
+
 /// One of the runs has the caches expire between the probe and the request for the rest.
 #[test]
 fn a_backlog_does_not_expire_after_its_probe() {

@@ -137,7 +137,8 @@ impl Engine {
     /// Expires old messages, unused trees and idle flows.
     fn on_cleanup_timer(&mut self, cx: &mut Env<'_>) {
         self.is_cleanup_scheduled = false;
-        self.log.cache_mut().expire_except(self.flow.owed(cx), cx.now, &cx.config.broadcast.cache);
+        let owed = self.flow.review_debts(cx, &self.log);
+        self.log.cache_mut().expire_except(owed, cx.now, &cx.config.broadcast.cache);
         self.ages.expire(cx.now, self.log.cache_mut(), cx.config.broadcast.cache.age);
         self.trees.expire(cx);
         self.retire_flows(cx);

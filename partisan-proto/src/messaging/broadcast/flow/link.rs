@@ -1,5 +1,6 @@
 //! The flow control state of one link: a cursor for each origin, and what it has carried.
 
+use super::debts::Debt;
 use super::slow_links::Meter;
 use super::windows::{Flow, INITIAL_WINDOW};
 use crate::interface::Routes;
@@ -54,8 +55,8 @@ pub(super) struct Cursor {
     pub(super) push: Option<bool>,
     /// The messages that wait for credit or for the lane.
     pub(super) unsent: Ranges,
-    /// The last message of the application that its GRAFTs have named, or 0.
-    pub(super) requested: u64,
+    /// The backlog that it has requested, until a cleanup finds that it is no longer owed.
+    pub(super) debt: Option<Debt>,
     /// The messages that count as in flight. This node polls for them, and offers them even after their
     /// eviction.
     pub(super) sent: Ranges,
@@ -100,7 +101,7 @@ impl Cursor {
         }
     }
 
-    /// The compact form, unless that would lose anything.
+    /// The compact form, unless that would lose more than a debt for which nothing is queued.
     fn to_parked(&self) -> Option<Parked> {
         let is_plain = self.waits_for.is_none()
             && self.push.is_none()
@@ -157,14 +158,6 @@ impl Cursor {
         let is_live_next =
             self.has_sent_history && live.is_some_and(|(first, _)| has_credit_for(first));
         if is_live_next || !has_short_queue { live } else { oldest }
-    }
-
-    /// The messages up to `requested` that the neighbor may still lack. They need not be queued any more,
-    /// because it may return to this node after it has tried another supplier.
-    pub(super) fn owed(&self) -> Option<(u64, u64)> {
-        let first_live = self.received.saturating_add(1);
-        let first = self.unsent.first_from(0).map_or(first_live, |unsent| unsent.min(first_live));
-        (first <= self.requested).then_some((first, self.requested))
     }
 
     /// Drops the credit that the neighbor gave while the origin was busy.
@@ -227,13 +220,6 @@ impl Link {
                 cursor.sent.insert_range(first, last);
             }
         }
-    }
-
-    /// Forgets the requests that have waited so long for a lane that the neighbor has asked again, here or
-    /// elsewhere. No acknowledgment would say that it has got these messages.
-    pub(super) fn forget_stale_requests(&mut self, cx: &Env<'_>) {
-        let timeout = cx.config.broadcast.max_graft_timeout;
-        self.awaiting_lane.retain(|_, asked_at| cx.now.since(*asked_at) <= timeout);
     }
 
     pub(crate) const fn on_round_trip(&mut self, span: Duration) {

@@ -1,7 +1,7 @@
 //! Flow control: how much of each origin's messages a node holds, and when it lets go of them.
 //!
 //! - **State:** a window for each origin (`windows.rs`), and for each link its cursors (`link.rs`), its
-//!   rate (`slow_links.rs`) and its congestion (`lanes.rs`).
+//!   rate (`slow_links.rs`), its congestion (`lanes.rs`) and what it is owed (`debts.rs`).
 //! - **Inputs:** new runs with the links that should get them, statuses, requests, and a periodic tick.
 //! - **Outputs:** payloads, statuses, and which messages the log may evict. [`Admission`] and [`Shutdown`]
 //!   read this state, and decide whether a sender or a shutdown must wait.
@@ -21,6 +21,7 @@
 //! or store limits the credit further.
 
 mod admission;
+mod debts;
 mod lagging;
 mod lanes;
 mod link;

@@ -5,7 +5,7 @@
 //! of asking another neighbor. Nodes before 0.1.5 treat it as a duplicate IHAVE.
 //!
 //! The requester may ask no other neighbor for the same backlog. So a GRAFT waits for a lane that is not open yet,
-//! and the application's messages that it names are *owed*: they do not expire while the requester is receiving.
+//! and the backlog stays cached (`debts.rs`).
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -15,7 +15,6 @@ use super::lanes::is_temporary;
 use crate::messaging::broadcast::control::replayed;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::log::Log;
-use crate::types::ordered::OrderedMap;
 use crate::types::ranges::Ranges;
 use crate::types::{Bounded, CommandError, Instance, MessageId, NodeId};
 use crate::wire::{
@@ -38,7 +37,6 @@ impl FlowControl {
     ) {
         let mut not_found = Vec::new();
         let mut in_transit = Vec::new();
-        let mut awaiting_lane = Vec::new();
         let mut library_ids = Vec::new();
         let mut library_bytes = 0;
         let mut are_all_sent = true;
@@ -49,19 +47,15 @@ impl FlowControl {
                 && !cx.handlers.is_library(handler)
             {
                 self.queue_unsent(cx, log, from, id.origin, (id.sequence, id.sequence));
-                if let Some(cursor) = self.cursor(from, id.origin) {
-                    cursor.requested = cursor.requested.max(id.sequence);
-                }
+                self.on_requested(log, from, id);
                 if len >= LARGE_PAYLOAD
                     && self.lanes.select(cx, from, (id, handler), hops, len).is_ok()
                 {
                     in_transit.push(id);
                 }
+            } else if self.must_await_lane(cx, log, from, id) {
+                self.await_lane(cx, from, id);
             } else if let Some(message) = log.cache().get(id) {
-                if self.must_await_lane(cx, from, &message) {
-                    awaiting_lane.push(id);
-                    continue;
-                }
                 library_ids.push(id);
                 library_bytes += message.payload.len();
                 are_all_sent &= self.send_requested(cx, log, from, replayed(message));
@@ -74,7 +68,6 @@ impl FlowControl {
             self.send_hole(cx, log, from, *first);
         }
         send_not_found(cx, from, not_found);
-        self.await_lane(cx, from, &awaiting_lane);
 
         // Many messages of the library take as long as a large one. A notice covers the rest of its
         // request, so it would delay the retry of one that was held back.
@@ -90,27 +83,42 @@ impl FlowControl {
 
     /// Whether a requested message of the library is to be sent when its lane opens. A node before 0.1.12
     /// asks the next neighbor for everything meanwhile, so it would get a copy from each.
-    fn must_await_lane(&self, cx: &Env<'_>, node: NodeId, message: &BroadcastMessage) -> bool {
-        let BroadcastMessage { id, handler, hops, .. } = *message;
-        let lane = self.lanes.select(cx, node, (id, handler), hops, message.frame_len());
-        lane == Err(CommandError::LaneDown(node))
+    fn must_await_lane(&self, cx: &Env<'_>, log: &Log, node: NodeId, id: MessageId) -> bool {
+        let Some((handler, hops, len)) = log.cache().describe(id) else { return false };
+        self.lanes.select(cx, node, (id, handler), hops, len) == Err(CommandError::LaneDown(node))
             && cx.routes.has_feature(node, FEATURE_BROADCAST_PROBES)
     }
 
-    fn await_lane(&mut self, cx: &mut Env<'_>, node: NodeId, ids: &[MessageId]) {
-        let Some(link) = self.links.get_mut(&node).filter(|_| !ids.is_empty()) else { return };
-        cx.counters.held_back += ids.len() as u64;
-        link.forget_stale_requests(cx);
-        link.awaiting_lane.extend(ids.iter().map(|id| (*id, cx.now)));
+    fn await_lane(&mut self, cx: &mut Env<'_>, node: NodeId, id: MessageId) {
+        let Some(link) = self.links.get_mut(&node) else { return };
+        link.awaiting_lane.insert(id, cx.now);
+        cx.counters.held_back += 1;
+        self.start_ticking(cx);
     }
 
-    /// Serves the requests that were waiting for a lane to this neighbor.
+    /// Serves the requests whose lane has become usable. The tick calls this too, because the lanes of a session
+    /// on demand may be open before they take messages.
     pub(crate) fn resume_requests(&mut self, cx: &mut Env<'_>, log: &Log, node: NodeId) {
-        let Some(link) = self.links.get_mut(&node) else { return };
-        link.forget_stale_requests(cx);
-        let ids = core::mem::take(&mut link.awaiting_lane);
-        let wanted = Vec::from_iter(ids.keys().map(|id| Wanted { id: *id, subject: None }));
-        self.on_graft(cx, log, node, &wanted, |_, _| false);
+        let Some(link) = self.links.get_mut(&node).filter(|it| !it.awaiting_lane.is_empty()) else {
+            return;
+        };
+        let mut waiting = core::mem::take(&mut link.awaiting_lane);
+        // By then the neighbor has asked again, here or elsewhere. No acknowledgment would say that it has them.
+        waiting
+            .retain(|_, asked_at| cx.now.since(*asked_at) <= cx.config.broadcast.max_graft_timeout);
+
+        let mut ready = Vec::new();
+        waiting.retain(|id, _| {
+            let must_wait = self.must_await_lane(cx, log, node, *id);
+            ready.extend((!must_wait).then_some(Wanted { id: *id, subject: None }));
+            must_wait
+        });
+        self.on_graft(cx, log, node, &ready, |_, _| false);
+
+        if let Some(link) = self.links.get_mut(&node).filter(|_| !waiting.is_empty()) {
+            link.awaiting_lane = waiting;
+            self.start_ticking(cx);
+        }
     }
 
     /// Queues the requested messages that are not in flight, and denies those that are not cached.
@@ -140,21 +148,6 @@ impl FlowControl {
 
         cx.counters.not_found = cx.counters.not_found.saturating_add(wanted.count());
         self.send_ranges(cx, log, from, StatusKind::NotFound, origin, &wanted);
-    }
-
-    /// The messages that neighbors have named in GRAFTs, and are still receiving.
-    pub(crate) fn owed(&self, cx: &Env<'_>) -> OrderedMap<Instance, Ranges> {
-        let mut owed = OrderedMap::<_, Ranges>::new();
-        for link in
-            self.links.values().filter(|it| it.meter.is_receiving(cx.now, &cx.config.broadcast))
-        {
-            for (origin, cursor) in link.cursors.iter() {
-                if let Some((first, last)) = cursor.owed() {
-                    owed.entry(*origin).or_default().insert_range(first, last);
-                }
-            }
-        }
-        owed
     }
 
     /// Removes the messages from a request that are probably on their way. If the link has been stuck

@@ -234,6 +234,7 @@ impl FlowControl {
         self.next_tick_at.take_if(|at| *at <= cx.now)?;
         self.links.values_mut().for_each(|link| link.meter.is_lane_down = false);
         for node in Vec::from_iter(self.links.keys().copied()) {
+            self.resume_requests(cx, log, node);
             self.send_unsent(cx, log, node);
         }
         self.judge_links(cx, log, self.tick_interval);

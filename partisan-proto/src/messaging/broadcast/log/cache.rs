@@ -20,7 +20,6 @@ use bytes::Bytes;
 use crate::config::CacheConfig;
 use crate::messaging::broadcast::run::{Run, follows, id_after, last_id};
 use crate::types::ordered::OrderedMap;
-use crate::types::ranges::Ranges;
 use crate::types::{Duration, HandlerId, Instance, Instant, MessageId, NodeId};
 use crate::wire::{BatchBuilder, BatchCursor, BroadcastMessage, MAX_BATCH_MESSAGES, Range};
 
@@ -47,8 +46,9 @@ pub(crate) struct Cache {
     bytes: usize,
     /// Until when a neighbor may request the rest of a backlog.
     deferred_until: Option<Instant>,
-    /// The messages that neighbors were waiting for at the last cleanup. Only the size limits evict them.
-    owed: OrderedMap<Instance, Ranges>,
+    /// For each origin, the first message that a neighbor was fetching at the last cleanup. Only the size limits
+    /// evict it and the later ones.
+    owed: OrderedMap<Instance, u64>,
 }
 
 /// The pinned messages of one origin.
@@ -249,7 +249,7 @@ impl Cache {
     /// until the next call.
     pub(crate) fn expire_except(
         &mut self,
-        owed: OrderedMap<Instance, Ranges>,
+        owed: OrderedMap<Instance, u64>,
         now: Instant,
         config: &CacheConfig,
     ) {
@@ -268,10 +268,8 @@ impl Cache {
 
     /// Whether any message of the entry with this key is owed.
     fn is_owed(&self, id: MessageId) -> bool {
-        let first_owed = self.owed.get(&id.origin).and_then(|owed| owed.first_from(id.sequence));
-        first_owed.is_some_and(|first| {
-            self.entries.get(&id).is_some_and(|entry| first <= entry.last_id().sequence)
-        })
+        let Some(first_owed) = self.owed.get(&id.origin) else { return false };
+        self.entries.get(&id).is_some_and(|entry| entry.last_id().sequence >= *first_owed)
     }
 
     /// Raises the age limit by one cleanup interval for a while, so that what is cached now stays.
@@ -775,14 +773,13 @@ mod tests {
     fn an_owed_message_outlasts_the_age_limit_but_not_the_size_limit() {
         let config = CacheConfig { messages: 5, ..CacheConfig::default() };
         let mut cache = Cache::default();
-        for sequence in 1..=5 {
-            insert(&mut cache, &message(1, sequence, 10), Instant::from_secs(sequence), &config);
+        for (node, sequence) in [(1, 1), (1, 2), (1, 3), (1, 4), (2, 9)] {
+            insert(&mut cache, &message(node, sequence, 10), Instant::from_secs(sequence), &config);
         }
 
-        let late = Instant::from_secs(5) + config.age;
-        let origin = net::message(1, 1).id.origin;
+        let late = Instant::from_secs(9) + config.age;
         let mut owed = OrderedMap::new();
-        owed.insert(origin, Ranges::from_iter([(2, 4)]));
+        owed.insert(net::message(1, 1).id.origin, 2);
         cache.expire_except(owed, late, &config);
         assert_eq!(ranges(&cache), [(2, 4)]);
         (6..=8).for_each(|it| _ = insert(&mut cache, &message(1, it, 10), late, &config));

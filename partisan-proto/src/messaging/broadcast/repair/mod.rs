@@ -65,9 +65,9 @@ struct Source {
     arrived: u64,
     /// The bytes of all broadcasts that have arrived from it while any were missing.
     bytes: u64,
-    /// How many messages it has sent on request.
-    replies: u64,
-    /// When it last did, and how many bytes that were.
+    /// How many of its replies were not part of a probe.
+    beyond_probes: u64,
+    /// When it last sent requested messages, and how many bytes that were.
     last_reply: Option<(Instant, u64)>,
     /// The longest recent pause between two of them. On a crowded link that is many round trips.
     reply_pause: Duration,

@@ -19,7 +19,7 @@ use super::missing::{Gap, Offer};
 use super::{Repair, Source};
 use crate::interface::Change;
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::run::{Run, last_id, message_count};
+use crate::messaging::broadcast::run::{Run, last_id};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
 use crate::wire::FEATURE_BROADCAST_PROBES;
@@ -42,7 +42,6 @@ pub(super) enum Probe {
     /// It was asked for the messages up to `last`. The replies are those that had arrived by then.
     Running {
         last: u64,
-        length: u64,
         since: Instant,
         replies: Replies,
     },
@@ -66,7 +65,7 @@ impl Probe {
 /// What has arrived from a neighbor, and from the debtors that it competes with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Replies {
-    own_messages: u64,
+    own_beyond_probes: u64,
     own_bytes: u64,
     debtors_bytes: u64,
 }
@@ -87,12 +86,14 @@ impl Repair {
         let Some(offer) = offer.filter(|it| sequence <= it.requested.max(it.probe.last())) else {
             return;
         };
-        // A debtor that goes on beyond its probe has not dropped the earlier request.
-        if offer.requested > 0 && offer.is_probed() && last_id(run).sequence > offer.probe.last() {
-            offer.probe = Probe::Slower;
+        if last_id(run).sequence > offer.probe.last() {
+            source.beyond_probes += 1;
+            // A debtor that goes on beyond its probe has not dropped the earlier request.
+            if offer.requested > 0 && offer.is_probed() {
+                offer.probe = Probe::Slower;
+            }
         }
 
-        source.replies += message_count(run) as u64;
         let pause = source.last_reply.replace((cx.now, bytes)).map(|(at, _)| cx.now.since(at));
         source.reply_pause = match pause {
             Some(pause) if pause < cx.config.broadcast.max_graft_timeout => {
@@ -141,7 +142,7 @@ impl Repair {
     ) {
         let Some(gap) = self.missing.get(origin) else { return };
         let Some(offer) = gap.offers.iter().find(|offer| offer.node == from) else { return };
-        let Probe::Running { last: end, length, since, replies: before } = offer.probe else {
+        let Probe::Running { last: end, since, replies: before } = offer.probe else {
             return;
         };
         let elapsed = cx.now.since(since);
@@ -163,8 +164,8 @@ impl Repair {
         let transfer = elapsed.saturating_sub(round_trip.unwrap_or_default());
         let has_higher_rate = u128::from(own) * elapsed.as_micros()
             >= u128::from(debtors) * (transfer * MIN_SPEEDUP).as_micros();
-        // A debtor that has sent more than the probe is still working on earlier requests.
-        let has_queue = offer.requested >= end && now.own_messages > before.own_messages + length;
+        // A debtor that has sent more than its probes is still working on earlier requests.
+        let has_queue = offer.requested >= end && now.own_beyond_probes > before.own_beyond_probes;
         let is_faster = has_higher_rate && !has_queue;
         // The rest of this probe would seem to be a prompt answer to the next one.
         if !is_faster && !is_complete {
@@ -270,7 +271,7 @@ impl Offer {
         };
         wanted.truncate(length);
         let last = wanted[length - 1];
-        self.probe = Probe::Running { last, length: length as u64, since, replies };
+        self.probe = Probe::Running { last, since, replies };
     }
 
     pub(super) const fn forget_requests(&mut self) {
@@ -290,7 +291,7 @@ impl Offer {
 fn count_replies(sources: &OrderedMap<NodeId, Source>, gap: &Gap, node: NodeId) -> Replies {
     let bytes = |node| sources.get(&node).map_or(0, |source| source.bytes);
     Replies {
-        own_messages: sources.get(&node).map_or(0, |source| source.replies),
+        own_beyond_probes: sources.get(&node).map_or(0, |source| source.beyond_probes),
         own_bytes: bytes(node),
         debtors_bytes: gap.rivals_of(node).map(bytes).sum(),
     }

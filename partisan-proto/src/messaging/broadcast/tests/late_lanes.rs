@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::net::{Net, ms};
 use crate::config::BroadcastConfig;
 use crate::interface::declaration;
+use crate::messaging::broadcast::flow::TICK;
 use crate::types::{Duration, HandlerId, MessageId};
 use crate::wire::FEATURE_FLOW;
 
@@ -46,6 +47,16 @@ fn a_request_is_served_when_the_lane_opens() {
     let (mut net, ids) = requested(false);
     net.advance(Duration::from_secs(1));
     assert_eq!(count_after_opening(net, &ids), ids.len());
+}
+
+/// The lanes of a session on demand become usable without an event.
+#[test]
+fn a_waiting_request_is_retried_at_each_tick() {
+    let (mut net, ids) = requested(false);
+    net.advance(Duration::from_secs(1));
+    net.open_lane(HOLDER, JOINER);
+    net.advance(TICK + net.delay);
+    assert!(ids.iter().all(|id| net.peers[JOINER].has(*id)));
 }
 
 #[test]

@@ -122,3 +122,24 @@ fn a_neighbor_that_disconnects_is_replaced_without_a_probe() {
     scene.net.disconnect(JOINER, scene.first);
     assert_eq!(scene.next_request().1, COUNT);
 }
+
+#[test]
+fn the_probes_of_one_debtor_show_that_it_has_dropped_the_requests_for_several_origins() {
+    let holder = HOLDERS[0];
+    let mut net = Net::new(5);
+    net.connect(0, holder);
+    let ids = Vec::from_iter((0..COUNT).map(|number| net.broadcast([0, holder][number % 2])));
+    net.advance(Duration::from_secs(20));
+    net.connect(JOINER, holder);
+
+    let mut scene = Scene { net, ids, first: holder };
+    scene.net.filter = Box::new(|from, _, _| from != JOINER);
+    while scene.net.peers[JOINER].broadcasts.counters().grafts == 0 {
+        scene.net.advance(ms(1));
+    }
+    scene.net.filter = Box::new(|_, _, _| true);
+    scene.net.take_log();
+    assert_eq!(scene.next_request(), (holder, MIN_PROBE));
+    scene.net.advance(4 * scene.net.delay + ms(1));
+    assert_eq!(scene.count_received(), COUNT);
+}
