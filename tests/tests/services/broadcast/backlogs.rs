@@ -7,10 +7,11 @@ use partisan_proto::Config;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::{LocalCluster, Node, Process, SpawnOptions};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::support::{HOUR, MINUTE, Outcome, SECOND, ms, pass, start_unjoined};
 
+const STATIC: &str = r#"{"manager": {"static": {}}}"#;
 const HOLDERS: usize = 4;
 const COUNT: u64 = 100;
 const LATENCY: Duration = ms(30);
@@ -54,7 +55,7 @@ struct Scene {
 impl Scene {
     async fn start(simulation: &Simulation, backlog: Backlog) -> Outcome<Self> {
         let Backlog { count, size, age, max_age, latency, members } = backlog;
-        let mut config: Config = serde_json::from_str(r#"{"manager": {"static": {}}}"#)?;
+        let mut config: Config = serde_json::from_str(STATIC)?;
         config.broadcast.cache.age = max_age;
         _ = simulation.network().clone().latency(latency, latency);
         let cluster = start_unjoined(simulation, HOLDERS + 3, config).await?;
@@ -259,6 +260,47 @@ fn a_neighbor_keeps_a_backlog_until_it_has_sent_it() {
             Ok(())
         },
     );
+}
+
+/// The joiner gets fewer messages per second than are added, but far more bytes.
+#[test]
+fn small_broadcasts_during_the_transfer_do_not_let_the_backlog_expire() {
+    Sweep::new(tier::seeds(0..2)).deadline(HOUR).once().run(
+        async |simulation: Simulation| -> Outcome {
+            let backlog = Backlog { count: 400, size: 10_000, ..BACKLOG };
+            let scene = Scene::start(&simulation, backlog).await?;
+            scene.limit_links(&simulation, |_| 12_000);
+            let added = 600;
+            for _ in 0..added {
+                scene.cluster.node(0).broadcast("default", &"small").await?;
+                pass(ms(500)).await;
+            }
+            pass(20 * MINUTE).await;
+            assert_eq!(scene.received(), backlog.count + added);
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_sender_whose_only_neighbor_is_slow_does_not_wait_for_the_whole_transfer() {
+    Sweep::new(0..1).deadline(HOUR).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = start_unjoined(&simulation, 3, serde_json::from_str(STATIC)?).await?;
+        let (sender, joiner) = (cluster.node(0), cluster.node(1));
+        joiner.sync_join(cluster.contact(2), MINUTE).await?;
+        for _ in 0..400 {
+            sender.broadcast("default", &"x".repeat(10_000)).await?;
+            pass(ms(20)).await;
+        }
+
+        simulation.network().slow(sender.id(), joiner.id(), Some(4_000));
+        joiner.sync_join(cluster.contact(0), MINUTE).await?;
+        for _ in 0..300 {
+            timeout(4 * MINUTE, sender.broadcast("default", &"small")).await??;
+            pass(SECOND).await;
+        }
+        Ok(())
+    });
 }
 
 /// The links carry a quarter of the stream, so the backlog never ends.

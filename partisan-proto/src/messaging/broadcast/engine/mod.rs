@@ -137,7 +137,11 @@ impl Engine {
     /// Expires old messages, unused trees and idle flows.
     fn on_cleanup_timer(&mut self, cx: &mut Env<'_>) {
         self.is_cleanup_scheduled = false;
-        let owed = self.flow.review_debts(cx, &self.log);
+        let mut owed = self.flow.review_debts(cx, &self.log);
+        // Senders that have only slow neighbors would otherwise wait for the whole transfer.
+        if self.admission.held_back_by().is_some() {
+            owed.remove(&cx.me.instance);
+        }
         self.log.cache_mut().expire_except(owed, cx.now, &cx.config.broadcast.cache);
         self.ages.expire(cx.now, self.log.cache_mut(), cx.config.broadcast.cache.age);
         self.trees.expire(cx);

@@ -2,8 +2,8 @@
 //!
 //! A requester asks only one neighbor for a whole backlog. On a slow link, that neighbor's queue can outlast the
 //! cache's age limit, and nothing is pinned for a skipped link. So from its GRAFT on, the requester is *owed* all
-//! that it lacks of the origin, while it is receiving. The debt ends once it has caught up, or has fallen further
-//! behind. A stream that is too fast for the link therefore still expires, and the neighbor reports that in time.
+//! that it lacks of the origin, while it is receiving. The debt ends once it has caught up, or lacks more weight
+//! than at first. A stream that is too fast for the link therefore still expires, and its losses are reported.
 
 use super::FlowControl;
 use super::link::Cursor;
@@ -12,20 +12,25 @@ use crate::messaging::broadcast::log::Log;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Instance, MessageId, NodeId};
 
-/// The backlog of one origin, at the time when a neighbor began to request it.
+/// The backlog of one origin that a neighbor has requested.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Debt {
+    /// Its first message, and its weight at the time of the request.
     first: u64,
-    last: u64,
+    weight: u64,
+    /// The first message that the neighbor lacked at the last review.
+    reached: u64,
 }
 
 impl FlowControl {
     /// Notes that a GRAFT has named a message of the application.
     pub(super) fn on_requested(&mut self, log: &Log, node: NodeId, id: MessageId) {
-        if let Some(cursor) = self.cursor(node, id.origin) {
-            let begin = || Debt { first: id.sequence, last: newest(log, id.origin) };
-            let debt = cursor.debt.get_or_insert_with(begin);
-            debt.first = debt.first.min(id.sequence);
+        let Some(cursor) = self.cursor(node, id.origin) else { return };
+        let debt =
+            cursor.debt.get_or_insert(Debt { first: u64::MAX, weight: 0, reached: id.sequence });
+        if id.sequence < debt.first {
+            debt.weight += log.cache().weight_of(id, debt.first - 1);
+            debt.first = id.sequence;
         }
     }
 
@@ -34,16 +39,21 @@ impl FlowControl {
         let mut owed = OrderedMap::<Instance, u64>::new();
         for link in self.links.values_mut() {
             let is_receiving = link.meter.is_receiving(cx.now, &cx.config.broadcast);
-            for (origin, cursor) in link.cursors.iter_mut() {
-                let Some(debt) = cursor.debt else { continue };
-                // Other neighbors are not polled, so their acknowledgments may be out of date. A skipped one may
-                // return to this node after it has tried another supplier.
-                let is_waiting = !cursor.unsent.is_empty() || link.meter.is_skipped;
+            for (&origin, cursor) in link.cursors.iter_mut() {
+                let Some(debt) = cursor.debt.take() else { continue };
                 let first = cursor.first_lacking();
-                if !is_waiting || !debt.is_shrinking(first, newest(log, *origin)) {
-                    cursor.debt = None;
-                } else if is_receiving {
-                    let first_owed = owed.entry(*origin).or_insert(first);
+                // An old acknowledgment alone shows no backlog, because an idle neighbor is not polled. But the
+                // queue is empty too while the neighbor tries another supplier.
+                let is_fetching =
+                    !cursor.unsent.is_empty() || link.meter.is_skipped || first > debt.reached;
+                let weight = log.cache().weight_of(MessageId { origin, sequence: first }, u64::MAX);
+                if !is_fetching || !(1..=debt.weight).contains(&weight) {
+                    continue;
+                }
+
+                cursor.debt = Some(Debt { reached: first, ..debt });
+                if is_receiving {
+                    let first_owed = owed.entry(origin).or_insert(first);
                     *first_owed = first.min(*first_owed);
                 }
             }
@@ -52,34 +62,10 @@ impl FlowControl {
     }
 }
 
-impl Debt {
-    /// Whether the backlog from `first` to `last` is neither empty nor longer than this one.
-    const fn is_shrinking(self, first: u64, last: u64) -> bool {
-        first <= last && last.saturating_sub(self.last) <= first.saturating_sub(self.first)
-    }
-}
-
 impl Cursor {
     /// The first message that the neighbor lacks. History lies below its acknowledgment.
     fn first_lacking(&self) -> u64 {
         let first_live = self.received.saturating_add(1);
         self.unsent.first_from(0).map_or(first_live, |unsent| unsent.min(first_live))
-    }
-}
-
-fn newest(log: &Log, origin: Instance) -> u64 {
-    log.seen().numbers(origin).last().unwrap_or_default().max(log.received(origin))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_debt_lasts_while_its_backlog_has_neither_ended_nor_grown() {
-        let debt = Debt { first: 11, last: 20 };
-        let backlogs = [(11, 20), (15, 24), (20, 20), (11, 21), (15, 25), (21, 20)];
-        let lasts = backlogs.map(|(first, last)| debt.is_shrinking(first, last));
-        assert_eq!(lasts, [true, true, true, false, false, false]);
     }
 }

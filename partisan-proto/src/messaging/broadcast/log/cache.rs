@@ -365,6 +365,14 @@ impl Cache {
         pinned.map(|(_, entry)| entry.weight()).sum()
     }
 
+    /// The weight of the cached messages of an origin from `first` to `last`.
+    pub(crate) fn weight_of(&self, first: MessageId, last: u64) -> u64 {
+        let from = self.find(first).map_or(first, |(entry, _)| entry.first.id);
+        let entries = self.entries.range(from..=MessageId { sequence: last, ..first });
+        let before = first.sequence.saturating_sub(1);
+        entries.map(|(_, entry)| entry.weight_up_to(last) - entry.weight_up_to(before)).sum()
+    }
+
     /// The pins for an origin that has no pinned message. Its offsets continue those in the cache.
     pub(crate) fn pins_for(&self, origin: Instance) -> Pins {
         let all = MessageId { origin, sequence: 0 }..=MessageId { origin, sequence: u64::MAX };
@@ -787,6 +795,20 @@ mod tests {
 
         cache.expire_except(OrderedMap::new(), late, &config);
         assert_eq!(ranges(&cache), [(6, 8)]);
+    }
+
+    #[test]
+    fn the_weights_of_adjacent_ranges_add_up_within_an_entry() {
+        let mut cache = Cache::default();
+        insert(&mut cache, &run(1..=20), Instant::ZERO, &CacheConfig::default());
+        insert(&mut cache, &message(1, 5, 10), Instant::ZERO, &CacheConfig::default());
+        let weight = |first, last| cache.weight_of(net::message(3, first).id, last);
+        assert!(weight(1, 7) > 0 && weight(8, 20) > weight(9, 20));
+        assert_eq!(
+            weight(1, 7) + weight(8, u64::MAX),
+            cache.pins_for(net::message(3, 1).id.origin).end()
+        );
+        assert_eq!(weight(21, u64::MAX), 0);
     }
 
     #[test]
