@@ -319,8 +319,11 @@ impl FlowControl {
             let offset = offset.or_else(|| Some(link.parked.get(origin)?.offset));
             let weight =
                 offset.map_or_else(|| flow.pins.weight(), |it| flow.pins.end().saturating_sub(it));
+            // A quiet origin's window may be smaller than `min_weight`, and the sender waits once it is full.
+            let fills_window =
+                weight.min(flow.pins.weight()) >= self.windows.window(cx.config, *origin);
             let lacks_much = is_acknowledging
-                && weight >= min_weight
+                && (weight >= min_weight || fills_window)
                 && link.acknowledged(cx.routes, *origin) < log.received(*origin);
             if lacks_much || link.has_unsent(*origin) {
                 origins.push(*origin);

@@ -1,5 +1,6 @@
 //! Slow and saturated paths: other nodes do not wait for a slow node, and do not add to its load.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::config;
@@ -7,7 +8,7 @@ use super::net::{Net, Peer, handler, ms};
 use crate::config::Config;
 use crate::interface::Notification;
 use crate::types::{Bounded, Duration};
-use crate::wire::{Frame, Graft, PlumtreeMessage, TreeId};
+use crate::wire::{ControlMessage, Frame, Graft, PlumtreeMessage, TreeId};
 
 /// The two links on which node 3 can get the messages of node 0.
 const LAST_HOPS: [(usize, usize); 2] = [(1, 3), (2, 3)];
@@ -76,6 +77,25 @@ fn an_uncongested_path_replaces_a_congested_one() {
         (counters.duplicates - duplicates, net.peers[parent].broadcasts.counters().skipped),
         (0, 0)
     );
+}
+
+/// Nothing is queued for the slow node, and it answers polls. Only the pinned messages show its backlog.
+#[test]
+fn a_node_that_lacks_the_whole_window_of_a_quiet_origin_is_skipped() {
+    let mut net = diamond(Config::default());
+    net.filter = Box::new(|from, to, frame| match frame {
+        Frame::Broadcast(_) => to != 3,
+        Frame::Control(ControlMessage::Plumtree(PlumtreeMessage::Graft(_))) => from != 3,
+        _ => true,
+    });
+
+    let mut ids = Vec::new();
+    for second in 0..150 {
+        ids.push(net.try_broadcast(0, handler("default"), &[7; 10_000]).unwrap());
+        net.advance(Duration::from_secs(1));
+        let due = ids[..ids.len().saturating_sub(5)].last();
+        assert!(due.is_none_or(|id| net.peers[1].has(*id) && net.peers[2].has(*id)), "{second}");
+    }
 }
 
 /// The supplier's first reply takes many round trips. Asking the parent meanwhile would queue the
