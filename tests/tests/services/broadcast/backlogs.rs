@@ -282,6 +282,61 @@ fn small_broadcasts_during_the_transfer_do_not_let_the_backlog_expire() {
     );
 }
 
+/// Cuts a sender off from its only neighbor for a minute, and then gives them a slow link. Returns how many
+/// duplicates the neighbor gets of a stream of 4 kB messages.
+async fn count_duplicates(simulation: &Simulation, count: u64, interval: Duration) -> Outcome<u64> {
+    let cluster = start_unjoined(simulation, 2, serde_json::from_str(STATIC)?).await?;
+    let (sender, receiver) = (cluster.node(0), cluster.node(1));
+    receiver.sync_join(cluster.contact(0), MINUTE).await?;
+    sender.broadcast("default", &"first").await?;
+    pass(5 * SECOND).await;
+
+    let network = simulation.network();
+    network.cut(sender.id(), receiver.id());
+    let heal = async {
+        pass(MINUTE).await;
+        network.heal();
+        network.slow(sender.id(), receiver.id(), Some(4_000));
+    };
+    let send = async {
+        for _ in 0..count {
+            sender.broadcast("default", &"x".repeat(4_000)).await?;
+            pass(interval).await;
+        }
+        Outcome::Ok(())
+    };
+    tokio::join!(heal, send).1?;
+
+    pass(10 * MINUTE).await;
+    let counters = receiver.counters().protocol.broadcast;
+    assert_eq!(counters.received, count + 1);
+    Ok(counters.duplicates)
+}
+
+/// The neighbor seems to answer its probe alone, because its next messages take seconds to arrive.
+#[test]
+fn a_slow_neighbor_is_not_asked_again_for_the_backlog_that_it_is_sending() {
+    Sweep::new(tier::seeds(0..3)).deadline(HOUR).once().run(
+        async |simulation: Simulation| -> Outcome {
+            let duplicates = count_duplicates(&simulation, 240, ms(200)).await?;
+            assert!(duplicates <= 8, "{duplicates} duplicates");
+            Ok(())
+        },
+    );
+}
+
+/// The link carries half of the stream.
+#[test]
+fn duplicates_on_a_slow_link_do_not_cause_more_of_them() {
+    Sweep::new(tier::seeds(0..10)).deadline(3 * HOUR).once().run(
+        async |simulation: Simulation| -> Outcome {
+            let duplicates = count_duplicates(&simulation, 1_200, ms(500)).await?;
+            assert!(duplicates <= 1_200, "{duplicates} duplicates");
+            Ok(())
+        },
+    );
+}
+
 #[test]
 fn a_sender_whose_only_neighbor_is_slow_does_not_wait_for_the_whole_transfer() {
     Sweep::new(0..1).deadline(HOUR).once().run(async |simulation: Simulation| -> Outcome {

@@ -138,7 +138,7 @@ impl Engine {
     fn on_cleanup_timer(&mut self, cx: &mut Env<'_>) {
         self.is_cleanup_scheduled = false;
         let mut owed = self.flow.review_debts(cx, &self.log);
-        // Senders that have only slow neighbors would otherwise wait for the whole transfer.
+        // A sender that waits for a slow receiver could otherwise wait for the whole transfer.
         if self.admission.held_back_by().is_some() {
             owed.remove(&cx.me.instance);
         }

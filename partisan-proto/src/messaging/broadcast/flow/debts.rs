@@ -15,8 +15,9 @@ use crate::types::{Instance, MessageId, NodeId};
 /// The backlog of one origin that a neighbor has requested.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Debt {
-    /// Its first message, and its weight at the time of the request.
+    /// Its first message.
     first: u64,
+    /// Its weight at the time of the request.
     weight: u64,
     /// The first message that the neighbor lacked at the last review.
     reached: u64,
@@ -43,7 +44,7 @@ impl FlowControl {
                 let Some(debt) = cursor.debt.take() else { continue };
                 let first = cursor.first_lacking();
                 // An old acknowledgment alone shows no backlog, because an idle neighbor is not polled. But the
-                // queue is empty too while the neighbor tries another supplier.
+                // queue is empty too while the neighbor tries another supplier. Then its progress shows it.
                 let is_fetching =
                     !cursor.unsent.is_empty() || link.meter.is_skipped || first > debt.reached;
                 let weight = log.cache().weight_of(MessageId { origin, sequence: first }, u64::MAX);

@@ -75,6 +75,8 @@ pub(super) struct Offer {
     pub(super) probe: Probe,
     /// Whether the last request to it was a probe, even if that has been forgotten since.
     pub(super) was_probed: bool,
+    /// When it last sent a duplicate of a message before the awaited ones.
+    pub(super) duplicate_at: Option<Instant>,
 }
 
 /// The time that offered messages get to arrive, by eager push or after a request.
@@ -174,6 +176,7 @@ impl Offer {
             requested: 0,
             probe: Probe::Untried,
             was_probed: false,
+            duplicate_at: None,
         }
     }
 }

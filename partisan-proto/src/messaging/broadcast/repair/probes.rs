@@ -44,19 +44,29 @@ pub(super) enum Probe {
         last: u64,
         since: Instant,
         replies: Replies,
+        /// When it first sent one of them, or said that they are in transit.
+        answering_since: Option<Instant>,
     },
     Slower,
-    /// It has beaten the debtors with the messages up to `last`.
+    /// It has beaten the debtors with the messages up to `last`, and is asked for the rest at `due`.
     Faster {
         last: u64,
+        due: Instant,
     },
 }
 
 impl Probe {
+    /// Notes a reply, or a notice that the messages are in transit.
+    pub(super) fn on_answer(&mut self, now: Instant) {
+        if let Self::Running { answering_since, .. } = self {
+            answering_since.get_or_insert(now);
+        }
+    }
+
     /// The last message that it has named, or 0 if that no longer matters.
     const fn last(self) -> u64 {
         match self {
-            Self::Running { last, .. } | Self::Faster { last } => last,
+            Self::Running { last, .. } | Self::Faster { last, .. } => last,
             Self::Untried | Self::Slower => 0,
         }
     }
@@ -86,6 +96,7 @@ impl Repair {
         let Some(offer) = offer.filter(|it| sequence <= it.requested.max(it.probe.last())) else {
             return;
         };
+        offer.probe.on_answer(cx.now);
         if last_id(run).sequence > offer.probe.last() {
             source.beyond_probes += 1;
             // A debtor that goes on beyond its probe has not dropped the earlier request.
@@ -122,7 +133,13 @@ impl Repair {
         next: NodeId,
     ) -> Option<Instant> {
         let offers = &self.missing.get(origin)?.offers;
-        offers.iter().find(|it| it.node == next && (it.owes(first) || it.is_probed()))?;
+        let offer =
+            offers.iter().find(|it| it.node == next && (it.owes(first) || it.is_probed()))?;
+        if let Probe::Faster { due, .. } = offer.probe
+            && cx.now < due
+        {
+            return Some(due);
+        }
 
         let debtors = offers.iter().filter(|it| it.owes(first));
         let (silent_at, _) = debtors.filter_map(|it| self.last_reply(cx, it.node)).min()?;
@@ -142,7 +159,8 @@ impl Repair {
     ) {
         let Some(gap) = self.missing.get(origin) else { return };
         let Some(offer) = gap.offers.iter().find(|offer| offer.node == from) else { return };
-        let Probe::Running { last: end, since, replies: before } = offer.probe else {
+        let Probe::Running { last: end, since, replies: before, answering_since } = offer.probe
+        else {
             return;
         };
         let elapsed = cx.now.since(since);
@@ -165,18 +183,23 @@ impl Repair {
         let has_higher_rate = u128::from(own) * elapsed.as_micros()
             >= u128::from(debtors) * (transfer * MIN_SPEEDUP).as_micros();
         // A debtor that has sent more than its probes is still working on earlier requests.
-        let has_queue = offer.requested >= end && now.own_beyond_probes > before.own_beyond_probes;
+        let is_debtor = offer.requested >= end;
+        let has_queue = is_debtor && now.own_beyond_probes > before.own_beyond_probes;
         let is_faster = has_higher_rate && !has_queue;
         // The rest of this probe would seem to be a prompt answer to the next one.
         if !is_faster && !is_complete {
             return;
         }
 
+        // On a slow link, a debtor's next message may take as long as its probe. It gets twice that time.
+        let answering_since = answering_since.filter(|_| is_debtor).unwrap_or(cx.now);
+        let delay = cx.now.since(answering_since) * 2;
+        let due = cx.now + delay.min(cx.config.broadcast.max_graft_timeout);
         let Some(gap) = self.missing.get_mut(origin) else { return };
         let Some(offer) = gap.offer(from) else { return };
-        offer.probe = if is_faster { Probe::Faster { last: end } } else { Probe::Slower };
+        offer.probe = if is_faster { Probe::Faster { last: end, due } } else { Probe::Slower };
         if is_faster {
-            self.missing.set_due_by(origin, cx.now);
+            self.missing.set_due_by(origin, due);
         }
     }
 }
@@ -201,11 +224,11 @@ impl Gap {
 
     /// A probed neighbor that is to be asked for its messages from `first` on, because it has beaten the
     /// debtors or none is left. Its cache may have lost the oldest, and would lose more while those are awaited.
-    pub(super) fn successor(&self, first: u64) -> Option<NodeId> {
+    pub(super) fn successor(&self, first: u64, now: Instant) -> Option<NodeId> {
         self.request.as_ref()?;
         let can_take_over = |it: &&Offer| match (it.probe, it.numbers.first_from(first)) {
             (Probe::Untried, _) | (_, None) => false,
-            (Probe::Faster { .. }, Some(_)) => true,
+            (Probe::Faster { due, .. }, Some(_)) if due <= now => true,
             (_, Some(next)) => !self.is_owed(next),
         };
         let candidates = self.offers.iter().filter(can_take_over);
@@ -271,7 +294,7 @@ impl Offer {
         };
         wanted.truncate(length);
         let last = wanted[length - 1];
-        self.probe = Probe::Running { last, since, replies };
+        self.probe = Probe::Running { last, since, replies, answering_since: None };
     }
 
     pub(super) const fn forget_requests(&mut self) {

@@ -247,9 +247,18 @@ impl Repair {
         expected
     }
 
-    /// Updates the delay estimate when a late eager push duplicates a requested message.
+    /// Notes a neighbor that is still sending earlier messages, and updates the delay estimate when a late eager
+    /// push duplicates a requested message.
     pub(crate) fn on_duplicate(&mut self, cx: &mut Env<'_>, from: NodeId, run: &Run, own: bool) {
         self.on_messages(cx, from, run);
+        let MessageId { origin, sequence } = last_id(run);
+        if let Some(gap) = self.missing.get_mut(origin)
+            && gap.wait.is_some_and(|wait| sequence < wait.first)
+            && let Some(offer) = gap.offer(from)
+        {
+            offer.duplicate_at = Some(cx.now);
+        }
+
         if let Some(since) = self.recent.take(run[0].id, from) {
             self.eager_delays[usize::from(own)].add_sample(cx.now.since(since));
             cx.counters.spurious_grafts += 1;
@@ -264,8 +273,9 @@ impl Repair {
             return false;
         };
         offer.attempts = offer.attempts.min(1);
-        // The notice of a probe says nothing about the rest of the backlog.
-        if !offer.was_probed
+        offer.probe.on_answer(cx.now);
+        // The notice of a probe says nothing about the rest of the backlog, unless that was requested there too.
+        if (!offer.was_probed || offer.requested > 0)
             && let Some(request) = &mut gap.request
         {
             // After a quarter of the cache's age limit, other neighbors still have the message.
@@ -324,7 +334,7 @@ impl Repair {
             return None;
         };
 
-        if first.is_some_and(|first| gap.successor(first).is_some()) {
+        if first.is_some_and(|first| gap.successor(first, cx.now).is_some()) {
             return first;
         }
         if cx.now < wait.deadline {
@@ -367,7 +377,7 @@ impl Repair {
         let received = seen.received(origin);
         let is_history = first <= received;
         let live = gap.stalled_live(received).filter(|_| is_history && !path.is_paced);
-        if let Some(node) = gap.successor(first) {
+        if let Some(node) = gap.successor(first, cx.now) {
             return self.request(cx, seen, path, node, Extent::Rest);
         }
         if let Some(live) = live {
@@ -419,6 +429,16 @@ impl Repair {
         let is_hole = seen.numbers(origin).last() > Some(first);
         // A repeated request only checks whether the first messages were dropped.
         let is_repeated = overdue == Some(node) || (is_sending && !is_hole);
+        // They may be queued behind duplicates, and then each request would add more of those.
+        let duplicate_at = gap.offer(node).and_then(|it| it.duplicate_at);
+        if is_repeated
+            && let Some(deadline) = duplicate_at.map(|at| at + self.reply_timeout(cx, node, 1))
+            && cx.now < deadline
+        {
+            self.set_wait(seen, origin, supplier, (first, wait.last), wait.since, deadline);
+            return None;
+        }
+
         let extent = if is_repeated { Extent::Start } else { Extent::All };
         if let Some((late, asked_at)) = unanswered
             && self.next_probe_at(cx, origin, first, node).is_none()
