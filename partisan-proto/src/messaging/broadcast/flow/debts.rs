@@ -44,7 +44,8 @@ impl FlowControl {
                 let Some(debt) = cursor.debt.take() else { continue };
                 let first = cursor.first_lacking();
                 // An old acknowledgment alone shows no backlog, because an idle neighbor is not polled. But the
-                // queue is empty too while the neighbor tries another supplier. Then its progress shows it.
+                // queue is empty too while the neighbor tries another supplier. Its progress then shows that
+                // it is still fetching.
                 let is_fetching =
                     !cursor.unsent.is_empty() || link.meter.is_skipped || first > debt.reached;
                 let weight = log.cache().weight_of(MessageId { origin, sequence: first }, u64::MAX);

@@ -275,7 +275,9 @@ impl Repair {
         offer.attempts = offer.attempts.min(1);
         offer.probe.on_answer(cx.now);
         // The notice of a probe says nothing about the rest of the backlog, unless that was requested there too.
-        if (!offer.was_probed || offer.requested > 0)
+        // Even then it must not stop the probes of others, because the debtor may die.
+        let (was_probed, is_debtor) = (offer.was_probed, offer.requested > 0);
+        if (!was_probed || (is_debtor && !gap.has_rival(from, id.sequence)))
             && let Some(request) = &mut gap.request
         {
             // After a quarter of the cache's age limit, other neighbors still have the message.
@@ -416,8 +418,13 @@ impl Repair {
         let is_sending = gap.last_sender == Some(node) && supplier.is_none_or(|it| it == node);
         if has_progress && (kept.is_some() || is_sending) {
             // The timeout counts from its last reply, because it may have dropped the others.
-            let request = gap.request.as_ref().filter(|request| request.node == node);
-            let since = request.map_or(cx.now, |request| request.in_transit_until);
+            let is_debtor = gap.offer(node).is_some_and(|offer| offer.requested > 0);
+            let last_reply = self.sources.get(&node).and_then(|source| source.last_reply);
+            let since = match (&gap.request, last_reply) {
+                (Some(request), _) if request.node == node => request.in_transit_until,
+                (_, Some((at, _))) if is_debtor => at,
+                _ => cx.now,
+            };
             let earliest = cx.now + cx.config.broadcast.graft_timeout;
             let deadline = earliest.max(since + self.reply_timeout(cx, node, 1));
             self.set_wait(seen, origin, supplier, (first, wait.last), wait.since, deadline);
@@ -429,7 +436,7 @@ impl Repair {
         let is_hole = seen.numbers(origin).last() > Some(first);
         // A repeated request only checks whether the first messages were dropped.
         let is_repeated = overdue == Some(node) || (is_sending && !is_hole);
-        // They may be queued behind duplicates, and then each request would add more of those.
+        // The requested messages may be queued behind duplicates, and then each request would add more of those.
         let duplicate_at = gap.offer(node).and_then(|it| it.duplicate_at);
         if is_repeated
             && let Some(deadline) = duplicate_at.map(|at| at + self.reply_timeout(cx, node, 1))

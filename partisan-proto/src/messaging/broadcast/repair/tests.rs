@@ -289,3 +289,43 @@ fn the_notice_of_a_forgotten_probe_does_not_delay_the_backlog() {
     assert_eq!(receiver.decide(), graft(third, 1..=6));
     assert!(receiver.solo.cx().now.since(noticed_at) < Duration::from_secs(1));
 }
+
+#[test]
+fn the_notice_of_a_probed_debtor_holds_only_if_it_has_no_rival() {
+    let wait_after_notice = |mut receiver: Receiver, debtor| {
+        let noticed_at = receiver.solo.cx().now;
+        assert!(receiver.repair.on_in_transit(&receiver.solo.cx(), debtor, message(7, 1).id));
+        assert!(receiver.decide().is_some());
+        receiver.solo.cx().now.since(noticed_at)
+    };
+    let (receiver, debtor) = probing_the_debtor();
+    assert_eq!(wait_after_notice(receiver, debtor), BroadcastConfig::default().cache.age / 4);
+
+    let (mut receiver, [debtor, _, third]) = probing();
+    assert_eq!(receiver.decide(), graft(third, 1..=6));
+    assert_eq!(receiver.decide(), graft(debtor, 1..=4));
+    assert!(wait_after_notice(receiver, debtor) < Duration::from_secs(1));
+}
+
+#[test]
+fn a_debtor_gets_twice_the_time_of_a_slow_probe_to_go_on() {
+    let (mut receiver, debtor) = probing_the_debtor();
+    receiver.arrive(debtor, 1);
+    receiver.solo.pass(Duration::from_secs(1));
+    (2..=4).for_each(|sequence| receiver.arrive(debtor, sequence));
+    let answered_at = receiver.solo.cx().now;
+    assert_eq!(receiver.decide(), graft(debtor, 5..=96));
+    assert_eq!(receiver.solo.cx().now.since(answered_at), Duration::from_secs(2));
+}
+
+#[test]
+fn the_timeout_of_a_debtor_runs_while_another_neighbor_is_probed() {
+    let (mut receiver, [debtor, _, third]) = probing();
+    receiver.repair.on_round_trip(debtor, Duration::from_secs(2));
+    receiver.repair.on_round_trip(third, Duration::from_secs(1));
+    assert_eq!(receiver.decide(), graft(third, 1..=6));
+    receiver.arrive(debtor, 1);
+    let replied_at = receiver.solo.cx().now;
+    assert_eq!(receiver.decide(), graft(debtor, 2..=5));
+    assert_eq!(receiver.solo.cx().now.since(replied_at), Duration::from_secs(4));
+}

@@ -96,6 +96,9 @@ fn a_node_that_lacks_the_whole_window_of_a_quiet_origin_is_skipped() {
         let due = ids[..ids.len().saturating_sub(5)].last();
         assert!(due.is_none_or(|id| net.peers[1].has(*id) && net.peers[2].has(*id)), "{second}");
     }
+
+    let skips = |node: usize| net.peers[node].broadcasts.counters().skipped;
+    assert_eq!([0, 1, 2].map(skips), [0, 1, 1]);
 }
 
 /// The supplier's first reply takes many round trips. Asking the parent meanwhile would queue the
