@@ -275,7 +275,7 @@ impl Repair {
         offer.attempts = offer.attempts.min(1);
         offer.probe.on_answer(cx.now);
         // The notice of a probe says nothing about the rest of the backlog, unless that was requested there too.
-        // Even then it must not stop the probes of others, because the debtor may die.
+        // Even then it must not stop probes that have begun, because the debtor may die.
         let (was_probed, is_debtor) = (offer.was_probed, offer.requested > 0);
         if (!was_probed || (is_debtor && !gap.has_rival(from, id.sequence)))
             && let Some(request) = &mut gap.request
