@@ -6,7 +6,7 @@ use super::*;
 use crate::config::CacheConfig;
 use crate::messaging::broadcast::tests::net::message;
 use crate::messaging::broadcast::tests::solo::Solo;
-use crate::wire::{BroadcastMessage, Progress};
+use crate::wire::{BroadcastMessage, Progress, Wanted};
 
 impl FlowControl {
     pub(crate) fn check(&self, links: &[NodeId]) {
@@ -242,4 +242,27 @@ fn a_store_has_capacity_for_the_windows_of_all_quiet_senders() {
         assert!(granted <= windows.max_in_flight(&config));
     }
     assert!(granted < 100 << 20, "the windows shrink with the number of senders");
+}
+
+/// A repeated request makes this node write off the bytes in flight, although they may still arrive.
+#[test]
+fn a_backlog_stays_owed_while_its_probe_is_unacknowledged() {
+    let mut relay = Relay::new();
+    relay.flow.remove_link(relay.child);
+    (1..=8).for_each(|sequence| relay.forward_weight(sequence, 1_000));
+    relay.acknowledge(relay.parent, 8, INITIAL_WINDOW);
+    relay.flow.add_link(relay.child);
+
+    let Relay { solo, flow, log, child, .. } = &mut relay;
+    let probe = Vec::from_iter((1..=4).map(|it| Wanted { id: message(7, it).id, subject: None }));
+    flow.on_graft(&mut solo.cx(), log, *child, &probe, |_, _| false);
+    flow.send_unsent(&mut solo.cx(), log, *child);
+    assert_eq!(solo.take_payloads(), [1, 2, 3, 4]);
+    flow.link_mut(*child).unwrap().meter.forget_in_flight();
+
+    for (span, first_owed) in [(30, Some(1)), (30, Some(1)), (60, None)] {
+        solo.pass(Duration::from_secs(span));
+        flow.retire_flows(&solo.cx(), log, |_| false);
+        assert_eq!(flow.review_debts(&solo.cx(), log).get(&origin()).copied(), first_owed);
+    }
 }
