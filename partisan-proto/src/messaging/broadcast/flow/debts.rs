@@ -6,7 +6,7 @@
 //! than at first. A stream that is too fast for the link therefore still expires, and its losses are reported.
 
 use super::FlowControl;
-use super::link::{Cursor, Link};
+use super::link::Cursor;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::log::Log;
 use crate::types::ordered::OrderedMap;
@@ -43,11 +43,11 @@ impl FlowControl {
             for (&origin, cursor) in link.cursors.iter_mut() {
                 let Some(debt) = cursor.debt.take() else { continue };
                 let first = cursor.first_lacking();
-                // An old acknowledgment alone shows no backlog, because an idle neighbor is not polled. But the
-                // queue is empty too while the neighbor tries another supplier. Its progress then shows that
-                // it is still fetching.
-                let has_queue = !cursor.unsent.is_empty() || !cursor.sent.is_empty();
-                let is_fetching = has_queue || link.meter.is_skipped || first > debt.reached;
+                // An old acknowledgment alone shows no backlog, because an idle neighbor is not polled. A probe
+                // shows no progress until its first message arrives. While the neighbor tries another supplier,
+                // only its progress shows that it is still fetching.
+                let is_sending = !cursor.unsent.is_empty() || !cursor.sent.is_empty();
+                let is_fetching = is_sending || link.meter.is_skipped || first > debt.reached;
                 let weight = log.cache().weight_of(MessageId { origin, sequence: first }, u64::MAX);
                 if !is_fetching || !(1..=debt.weight).contains(&weight) {
                     continue;
@@ -61,13 +61,6 @@ impl FlowControl {
             }
         }
         owed
-    }
-}
-
-impl Link {
-    /// Whether messages of a debt are unacknowledged. The origin's flow must stay, because it holds the debt.
-    pub(super) fn is_paying_debt(&self, origin: Instance) -> bool {
-        self.cursors.get(&origin).is_some_and(|it| it.debt.is_some() && !it.sent.is_empty())
     }
 }
 

@@ -291,9 +291,13 @@ impl Link {
             || (self.meter.is_skipped && self.acknowledged(routes, origin) < received)
     }
 
-    /// Whether messages of an origin are on their way to the neighbor, for all that this node knows.
+    /// Whether messages of an origin are on their way to the neighbor, for all that this node knows. Those of a
+    /// debt count even if a repeated request has made the meter write them off.
     pub(super) fn has_in_flight(&self, cx: &Env<'_>, origin: Instance) -> bool {
-        self.meter.has_in_flight(cx.now, &cx.config.broadcast)
-            && self.cursors.get(&origin).is_some_and(|it| !it.sent.is_empty())
+        let config = &cx.config.broadcast;
+        self.cursors.get(&origin).filter(|it| !it.sent.is_empty()).is_some_and(|cursor| {
+            self.meter.has_in_flight(cx.now, config)
+                || (cursor.debt.is_some() && self.meter.is_receiving(cx.now, config))
+        })
     }
 }

@@ -223,7 +223,7 @@ impl FlowControl {
             flow.is_quiet(cx.now)
                 && flow.pins.weight() < if flow.busy_at.is_some() { max_weight } else { 1 }
                 && !is_needed(origin)
-                && !self.links.values().any(|link| is_polled(link) || link.is_paying_debt(origin))
+                && !self.links.values().any(is_polled)
         };
         let retiring = self.windows.all.iter().filter(|(origin, flow)| can_retire(**origin, flow));
 

@@ -260,9 +260,12 @@ fn a_backlog_stays_owed_while_its_probe_is_unacknowledged() {
     assert_eq!(solo.take_payloads(), [1, 2, 3, 4]);
     flow.link_mut(*child).unwrap().meter.forget_in_flight();
 
-    for (span, first_owed) in [(30, Some(1)), (30, Some(1)), (60, None)] {
-        solo.pass(Duration::from_secs(span));
+    for (received, first_owed) in [(0, Some(1)), (0, Some(1)), (8, None)] {
+        relay.acknowledge(relay.child, received, INITIAL_WINDOW);
+        let Relay { solo, flow, log, .. } = &mut relay;
+        solo.pass(Duration::from_secs(30));
         flow.retire_flows(&solo.cx(), log, |_| false);
         assert_eq!(flow.review_debts(&solo.cx(), log).get(&origin()).copied(), first_owed);
+        assert_eq!(flow.windows().is_empty(), first_owed.is_none());
     }
 }
