@@ -43,9 +43,9 @@ impl FlowControl {
             for (&origin, cursor) in link.cursors.iter_mut() {
                 let Some(debt) = cursor.debt.take() else { continue };
                 let first = cursor.first_lacking();
-                // An old acknowledgment alone shows no backlog, because an idle neighbor is not polled. A probe
-                // shows no progress until its first message arrives. While the neighbor tries another supplier,
-                // only its progress shows that it is still fetching.
+                // An old acknowledgment alone shows no backlog, because an idle neighbor is not polled. Sent
+                // messages count, because a probe shows no progress until its first message arrives. While the
+                // neighbor tries another supplier, only its progress shows that it is still fetching.
                 let is_sending = !cursor.unsent.is_empty() || !cursor.sent.is_empty();
                 let is_fetching = is_sending || link.meter.is_skipped || first > debt.reached;
                 let weight = log.cache().weight_of(MessageId { origin, sequence: first }, u64::MAX);

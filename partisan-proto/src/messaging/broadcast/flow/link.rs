@@ -292,7 +292,8 @@ impl Link {
     }
 
     /// Whether messages of an origin are on their way to the neighbor, for all that this node knows. Those of a
-    /// debt count even if a repeated request has made the meter write them off.
+    /// debt count while the link is receiving, even if the meter is empty, because the debt awaits their
+    /// acknowledgment.
     pub(super) fn has_in_flight(&self, cx: &Env<'_>, origin: Instance) -> bool {
         let config = &cx.config.broadcast;
         self.cursors.get(&origin).filter(|it| !it.sent.is_empty()).is_some_and(|cursor| {

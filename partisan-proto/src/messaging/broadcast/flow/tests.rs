@@ -246,26 +246,31 @@ fn a_store_has_capacity_for_the_windows_of_all_quiet_senders() {
 
 /// A repeated request makes this node write off the bytes in flight, although they may still arrive.
 #[test]
-fn a_backlog_stays_owed_while_its_probe_is_unacknowledged() {
-    let mut relay = Relay::new();
-    relay.flow.remove_link(relay.child);
-    (1..=8).for_each(|sequence| relay.forward_weight(sequence, 1_000));
-    relay.acknowledge(relay.parent, 8, INITIAL_WINDOW);
-    relay.flow.add_link(relay.child);
+fn a_backlog_stays_owed_until_its_probe_is_acknowledged_or_the_link_is_stuck() {
+    for (received, seconds) in [(8, 30), (0, 60)] {
+        let mut relay = Relay::new();
+        relay.flow.remove_link(relay.child);
+        (1..=8).for_each(|sequence| relay.forward_weight(sequence, 1_000));
+        relay.acknowledge(relay.parent, 8, INITIAL_WINDOW);
+        relay.flow.add_link(relay.child);
 
-    let Relay { solo, flow, log, child, .. } = &mut relay;
-    let probe = Vec::from_iter((1..=4).map(|it| Wanted { id: message(7, it).id, subject: None }));
-    flow.on_graft(&mut solo.cx(), log, *child, &probe, |_, _| false);
-    flow.send_unsent(&mut solo.cx(), log, *child);
-    assert_eq!(solo.take_payloads(), [1, 2, 3, 4]);
-    flow.link_mut(*child).unwrap().meter.forget_in_flight();
+        let Relay { solo, flow, log, child, .. } = &mut relay;
+        let probe = [1, 2, 3, 4].map(|it| Wanted { id: message(7, it).id, subject: None });
+        flow.on_graft(&mut solo.cx(), log, *child, &probe, |_, _| false);
+        flow.send_unsent(&mut solo.cx(), log, *child);
+        assert_eq!(solo.take_payloads(), [1, 2, 3, 4]);
+        flow.link_mut(*child).unwrap().meter.forget_in_flight();
 
-    for (received, first_owed) in [(0, Some(1)), (0, Some(1)), (8, None)] {
-        relay.acknowledge(relay.child, received, INITIAL_WINDOW);
-        let Relay { solo, flow, log, .. } = &mut relay;
-        solo.pass(Duration::from_secs(30));
-        flow.retire_flows(&solo.cx(), log, |_| false);
-        assert_eq!(flow.review_debts(&solo.cx(), log).get(&origin()).copied(), first_owed);
-        assert_eq!(flow.windows().is_empty(), first_owed.is_none());
+        for (received, seconds, is_owed) in
+            [(0, 30, true), (0, 30, true), (received, seconds, false)]
+        {
+            relay.acknowledge(relay.child, received, INITIAL_WINDOW);
+            let Relay { solo, flow, log, .. } = &mut relay;
+            solo.pass(Duration::from_secs(seconds));
+            assert_eq!(flow.poll_links(&mut solo.cx(), log, &[]), is_owed);
+            flow.retire_flows(&solo.cx(), log, |_| false);
+            assert_eq!(flow.review_debts(&solo.cx(), log).get(&origin()), is_owed.then_some(&1));
+            assert_eq!(flow.windows().is_empty(), !is_owed);
+        }
     }
 }
