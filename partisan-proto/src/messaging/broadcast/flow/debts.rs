@@ -32,14 +32,17 @@ impl FlowControl {
         if id.sequence < debt.first {
             debt.weight += log.cache().weight_of(id, debt.first - 1);
             debt.first = id.sequence;
+            debt.reached = debt.reached.min(id.sequence);
         }
     }
 
-    /// Ends the debts that are over. Returns the message of each origin from which on all are still owed.
+    /// Ends the debts that are over, and gives starved history a quota. Returns the message of each origin from
+    /// which on all are still owed.
     pub(crate) fn review_debts(&mut self, cx: &Env<'_>, log: &Log) -> OrderedMap<Instance, u64> {
         let mut owed = OrderedMap::<Instance, u64>::new();
         for link in self.links.values_mut() {
             let is_receiving = link.meter.is_receiving(cx.now, &cx.config.broadcast);
+            let mut is_starved = false;
             for (&origin, cursor) in link.cursors.iter_mut() {
                 let Some(debt) = cursor.debt.take() else { continue };
                 let first = cursor.first_lacking();
@@ -53,12 +56,15 @@ impl FlowControl {
                     continue;
                 }
 
+                // History waits for a short queue, which live messages can prevent until it is evicted.
+                is_starved |= first == debt.reached && first <= cursor.received;
                 cursor.debt = Some(Debt { reached: first, ..debt });
                 if is_receiving {
                     let first_owed = owed.entry(origin).or_insert(first);
                     *first_owed = first.min(*first_owed);
                 }
             }
+            link.meter.set_history_quota(is_starved);
         }
         owed
     }

@@ -242,10 +242,11 @@ impl FlowControl {
         let share = self.windows.share(cx.config);
         let link = self.links.get_mut(&node)?;
         let cursor = link.cursors.get_mut(&origin)?;
-        let (first, last) = cursor.next_unsent(link.meter.has_short_queue(cx.now), |sequence| {
-            let position = log.cache().first_from(MessageId { origin, sequence });
-            position.is_some_and(|position| cursor.allowance(position, share) > 0)
-        })?;
+        let (first, last) =
+            cursor.next_unsent(link.meter.has_room_for_history(cx.now), |sequence| {
+                let position = log.cache().first_from(MessageId { origin, sequence });
+                position.is_some_and(|position| cursor.allowance(position, share) > 0)
+            })?;
         let id = MessageId { origin, sequence: first };
         let cached = log.cache().first_from(id);
         let Some(position) = cached.filter(|(sequence, _)| *sequence == first) else {
@@ -294,6 +295,9 @@ impl FlowControl {
         let cursor = self.cursor(node, origin)?;
         cursor.unsent.remove_range(first, last);
         cursor.has_sent_history = last <= cursor.received;
+        if cursor.has_sent_history {
+            self.links.get_mut(&node)?.meter.on_history_pushed(bytes);
+        }
         Some(bytes)
     }
 

@@ -55,6 +55,8 @@ pub(super) struct Meter {
     arrived_at: Instant,
     /// The bytes that have arrived in about the last half second.
     recent: u64,
+    /// The bytes of history that may be pushed although the queue is long.
+    history_quota: u64,
     deficit: u64,
     /// How much higher the deficit would be if duplicates did not count.
     duplicates: u64,
@@ -158,8 +160,22 @@ impl Meter {
 
     /// Whether more bytes would soon arrive, instead of building a queue in front of later messages. Those
     /// that have been stuck for long do not count, because they may be lost.
-    pub(super) fn has_short_queue(&self, now: Instant) -> bool {
+    fn has_short_queue(&self, now: Instant) -> bool {
         self.in_flight < self.recent.max(MIN_PIPELINE) || now.since(self.arrived_at) >= GRACE
+    }
+
+    /// Whether history may be pushed now.
+    pub(super) fn has_room_for_history(&self, now: Instant) -> bool {
+        self.history_quota > 0 || self.has_short_queue(now)
+    }
+
+    /// Gives starved history about a second of the link's time, or takes back what is left of that.
+    pub(super) const fn set_history_quota(&mut self, is_starved: bool) {
+        self.history_quota = if is_starved { self.recent } else { 0 };
+    }
+
+    pub(super) const fn on_history_pushed(&mut self, bytes: u64) {
+        self.history_quota = self.history_quota.saturating_sub(bytes);
     }
 
     /// Writes off the bytes in flight, because they are lost.
@@ -402,6 +418,20 @@ mod tests {
             let status = reply(tick.saturating_sub(40) * 75_000, tick.min(40) * 75_000);
             link.meter.on_status(&status, Instant::ZERO);
             assert!(!link.judge(demand(250_000)) && !link.meter.is_warned, "{tick}");
+        }
+    }
+
+    #[test]
+    fn starved_history_passes_a_long_queue_by_what_has_recently_arrived() {
+        let mut meter = Meter::default();
+        meter.on_pushed(4 * MIN_PIPELINE, true, Instant::ZERO);
+        meter.on_status(&reply(1_000, 1_000), Instant::ZERO);
+        assert!(!meter.has_room_for_history(Instant::ZERO));
+
+        meter.set_history_quota(true);
+        for has_room in [true, false] {
+            meter.on_history_pushed(600);
+            assert_eq!(meter.has_room_for_history(Instant::ZERO), has_room);
         }
     }
 

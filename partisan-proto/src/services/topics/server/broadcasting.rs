@@ -628,6 +628,19 @@ mod tests {
     }
 
     #[test]
+    fn an_unrequested_answer_ends_the_wait_for_a_new_peer_to_send_first() {
+        let mut scene = Scene::new();
+        let mut peer = Peer::new(scene.server.epochs.current());
+        peer.round_state.held_until = Some(Instant::FAR_FUTURE);
+        scene.server.peers.insert(PEERS[0], peer);
+        scene.subscribe(1);
+        assert!(scene.server.peers[&PEERS[0]].is_held());
+
+        scene.answer(1, 1);
+        assert!(!scene.server.peers[&PEERS[0]].is_held());
+    }
+
+    #[test]
     fn the_flood_after_a_small_round_has_the_whole_batch_and_a_late_answer_does_not_repeat_it() {
         let mut scene = Scene::new();
         scene.subscribe(1);
