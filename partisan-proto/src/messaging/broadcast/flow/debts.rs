@@ -64,7 +64,7 @@ impl FlowControl {
                     *first_owed = first.min(*first_owed);
                 }
             }
-            link.meter.set_history_quota(is_starved);
+            link.meter.set_history_quota(is_starved, cx.now);
         }
         owed
     }

@@ -143,10 +143,10 @@ impl Cursor {
 
     /// The range of `unsent` to continue with. A new neighbor requests *history*, which lies below its
     /// acknowledgment. That takes turns with the live messages, because those must not wait for a whole
-    /// cache, and it would be evicted if it waited for them. It also needs room in the link's queue.
+    /// cache, and it would be evicted if it waited for them. It also needs capacity in the link's queue.
     pub(super) fn next_unsent(
         &self,
-        has_room_for_history: bool,
+        has_capacity_for_history: bool,
         has_credit_for: impl Fn(u64) -> bool,
     ) -> Option<(u64, u64)> {
         let oldest = self.unsent.iter().next();
@@ -157,7 +157,7 @@ impl Cursor {
 
         let is_live_next =
             self.has_sent_history && live.is_some_and(|(first, _)| has_credit_for(first));
-        if is_live_next || !has_room_for_history { live } else { oldest }
+        if is_live_next || !has_capacity_for_history { live } else { oldest }
     }
 
     /// Drops the credit that the neighbor gave while the origin was busy.

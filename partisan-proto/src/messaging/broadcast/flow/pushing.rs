@@ -243,7 +243,7 @@ impl FlowControl {
         let link = self.links.get_mut(&node)?;
         let cursor = link.cursors.get_mut(&origin)?;
         let (first, last) =
-            cursor.next_unsent(link.meter.has_room_for_history(cx.now), |sequence| {
+            cursor.next_unsent(link.meter.has_capacity_for_history(cx.now), |sequence| {
                 let position = log.cache().first_from(MessageId { origin, sequence });
                 position.is_some_and(|position| cursor.allowance(position, share) > 0)
             })?;

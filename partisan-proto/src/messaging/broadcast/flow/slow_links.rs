@@ -39,6 +39,8 @@ const MAX_QUEUED_SILENCE: Duration = Duration::from_secs(60);
 
 /// The bytes in flight below which any link has room for history: two reports of its neighbor.
 const MIN_PIPELINE: u64 = 512 << 10;
+/// The least time between two quotas for starved history. With a short `cache.age`, cleanups are far more frequent.
+const QUOTA_INTERVAL: Duration = Duration::from_secs(25);
 
 /// Measures how fast a neighbor receives.
 #[derive(Debug, Default, Hash)]
@@ -55,8 +57,9 @@ pub(super) struct Meter {
     arrived_at: Instant,
     /// The bytes that have arrived in about the last half second.
     recent: u64,
-    /// The bytes of history that may be pushed although the queue is long.
+    /// The bytes of history that may be pushed although the queue is long, and when it may get more.
     history_quota: u64,
+    next_quota_at: Instant,
     deficit: u64,
     /// How much higher the deficit would be if duplicates did not count.
     duplicates: u64,
@@ -165,13 +168,17 @@ impl Meter {
     }
 
     /// Whether history may be pushed now.
-    pub(super) fn has_room_for_history(&self, now: Instant) -> bool {
+    pub(super) fn has_capacity_for_history(&self, now: Instant) -> bool {
         self.history_quota > 0 || self.has_short_queue(now)
     }
 
-    /// Gives starved history about a second of the link's time, or takes back what is left of that.
-    pub(super) const fn set_history_quota(&mut self, is_starved: bool) {
-        self.history_quota = if is_starved { self.recent } else { 0 };
+    /// Gives starved history about half a second of the link's time, or takes back what is left of that.
+    pub(super) fn set_history_quota(&mut self, is_starved: bool, now: Instant) {
+        self.history_quota = 0;
+        if is_starved && now >= self.next_quota_at {
+            self.history_quota = self.recent;
+            self.next_quota_at = now + QUOTA_INTERVAL;
+        }
     }
 
     pub(super) const fn on_history_pushed(&mut self, bytes: u64) {
@@ -426,12 +433,17 @@ mod tests {
         let mut meter = Meter::default();
         meter.on_pushed(4 * MIN_PIPELINE, true, Instant::ZERO);
         meter.on_status(&reply(1_000, 1_000), Instant::ZERO);
-        assert!(!meter.has_room_for_history(Instant::ZERO));
+        assert!(!meter.has_capacity_for_history(Instant::ZERO));
 
-        meter.set_history_quota(true);
-        for has_room in [true, false] {
+        meter.set_history_quota(true, Instant::ZERO);
+        for has_capacity in [true, false] {
             meter.on_history_pushed(600);
-            assert_eq!(meter.has_room_for_history(Instant::ZERO), has_room);
+            assert_eq!(meter.has_capacity_for_history(Instant::ZERO), has_capacity);
+        }
+
+        for (span, quota) in [(QUOTA_INTERVAL / 2, 0), (QUOTA_INTERVAL, 1_000)] {
+            meter.set_history_quota(true, Instant::ZERO + span);
+            assert_eq!(meter.history_quota, quota);
         }
     }
 

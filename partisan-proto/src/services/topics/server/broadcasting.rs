@@ -413,7 +413,7 @@ impl TopicServer {
                 || peer.uses_later_epoch(&link, self.epochs.current())
         };
         if !self.peers.get(&server).is_some_and(is_expected) || round > self.rounds.last {
-            // After an offer, the peer holds its syncs until a receipt comes, so it will not send first.
+            // The peer may now hold its syncs until a receipt comes, and then it would not send first.
             if let Some(peer) = self.peers.get_mut(&server).filter(|it| !it.is_linked()) {
                 peer.round_state.held_until = None;
             }
