@@ -53,7 +53,7 @@
 //! | write control frames first, and close a connection whose control frames pile up | pings queue behind messages | [`queues::QueueGauge`] |
 //! | account for each kind of frame in a send queue, and report `Event::Room` | one kind of traffic starves the others | [`queues::LaneShares`] |
 //! | report immediately when a send queue is congested, and again when it has drained | the queue grows without bound | [`Event::Congested`](crate::Event::Congested), [`Event::Drained`](crate::Event::Drained) |
-//! | compress frames on the channels that are configured for it | nothing is compressed | [`PeerRoutes::compresses`](crate::PeerRoutes::compresses), [`wire::compress_frame`](crate::wire::compress_frame) |
+//! | compress frames on the channels that are configured for it | nothing is compressed | [`PeerRoutes::compresses`](crate::interface::PeerRoutes::compresses), [`wire::compress_frame`](crate::wire::compress_frame) |
 //! | drain the send queue of a connection that closes with `flush`, and wait for the peer to close, up to a deadline | goodbyes and the last messages are lost | [`Action::Close`](crate::Action::Close) |
 //! | call `Node::encrypt` and upgrade connections to TLS, or tell its user that it does not | a cluster with a secret communicates in plaintext | `tls` |
 //! | **Messages** | | |

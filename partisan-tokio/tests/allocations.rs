@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::config::{ManagerConfig, PluggableConfig};
-use partisan_tokio::{Node, SendOptions, Settings, SimulatedNetwork, TopicEvent};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Node, SendOptions, Settings, TopicEvent};
 use support::{DEADLINE, contact, name, pair, pass, soon};
 
 /// Glibc maps an allocation of this size by itself, at first.

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use partisan_proto::config::{HyParViewConfig, Secret};
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::{
-    Config, Keyed, KeyedOptions, LeaseOptions, Node, SendOptions, Settings, SimulatedNetwork,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Keyed, KeyedOptions, Node, SendOptions, Settings};
 use support::{DEADLINE, contact, in_network, name, pass};
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};

@@ -13,11 +13,11 @@ use partisan_proto::processes::behaviour::supervisor::{Restart, Strategy};
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, ChildSpec, GenServer, Next, Protocol, ServerProcess, Supervisor,
 };
-use partisan_tokio::behaviour::{Messages, interface};
-use partisan_tokio::{
-    DriverConfig, ExitReason, Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, ProcessName,
-    ServerHandle, SimulatedNetwork,
-};
+use partisan_tokio::behaviour::{Messages, ServerHandle, interface};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
+use partisan_tokio::{ExitReason, Keyed, KeyedOptions, Node, ProcessName};
 use support::{eventually, start};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};

@@ -21,10 +21,10 @@ use partisan_proto::{
     Notification, ProcessId,
 };
 use partisan_sim::Restart;
-use partisan_tokio::{
-    ClusterName, Node, NodeError, NodeEvent, Overflow, SendError, SendOptions, Settings,
-    SpawnOptions,
-};
+use partisan_tokio::messaging::Overflow;
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::settings::ClusterName;
+use partisan_tokio::{Node, NodeError, NodeEvent, SendError, SendOptions, Settings};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpSocket};
@@ -325,7 +325,7 @@ impl Tcp {
         let node = node.clone();
         let shared = Arc::clone(&self.shared);
         tokio::spawn(async move {
-            let nothing = |_: &partisan_tokio::View| {
+            let nothing = |_: &partisan_tokio::membership::View| {
                 shared.changed();
                 false
             };

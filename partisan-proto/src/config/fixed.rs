@@ -21,7 +21,7 @@ pub struct StaticConfig {
     /// Empty by default.
     pub peers: Vec<StaticPeer>,
     /// Whether the node refuses peers that are not in the list
-    /// ([`Refusal::NotWanted`](crate::Refusal::NotWanted)). Otherwise they can connect but do not
+    /// ([`Refusal::NotWanted`](crate::types::Refusal::NotWanted)). Otherwise they can connect but do not
     /// become members. Default false.
     pub refuse_unlisted: bool,
     /// The interval between two checks of all connections. Default 10 s (Partisan's

@@ -148,7 +148,7 @@ pub enum Oracle {
     /// The average of the measured round-trip times.
     #[default]
     RoundTrip,
-    /// The application's responses to [`Question::Cost`](crate::Question::Cost).
+    /// The application's responses to [`Question::Cost`](crate::interface::Question::Cost).
     Application,
 }
 

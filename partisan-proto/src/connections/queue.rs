@@ -15,7 +15,7 @@
 //!
 //! [`Event::Congested`]: crate::Event::Congested
 //! [`Event::Drained`]: crate::Event::Drained
-//! [`CloseReason::Stalled`]: crate::CloseReason::Stalled
+//! [`CloseReason::Stalled`]: crate::types::CloseReason::Stalled
 
 use crate::interface::SEND_QUEUE_BYTES;
 use crate::types::Duration;

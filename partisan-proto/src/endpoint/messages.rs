@@ -112,7 +112,7 @@ impl Endpoint {
     /// # Errors
     /// The name is not available, or the destination is a process.
     ///
-    /// [`HostOptions::mailbox`]: crate::process_host::HostOptions::mailbox
+    /// [`HostOptions::mailbox`]: crate::driver::process_host::HostOptions::mailbox
     /// [`INBOX_GRACE`]: crate::processes::mailbox::INBOX_GRACE
     pub fn open_mailbox(&mut self, mailbox: &Destination, limit: Load) -> Result<(), NameRefused> {
         self.host.open(mailbox, limit)

@@ -89,7 +89,7 @@ impl Endpoint {
     }
 
     /// Registers a function that any node may call by name. It runs on the driver's thread, so it
-    /// must return quickly. The [built-in functions](crate::built_in) are always available.
+    /// must return quickly. The [built-in functions](crate::driver::built_in) are always available.
     ///
     /// # Errors
     /// The name is reserved, or another function has it.

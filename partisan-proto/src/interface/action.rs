@@ -80,7 +80,7 @@ pub enum Action {
         /// The result of the command.
         result: Result<Answer, CommandError>,
     },
-    /// Store these bytes, which are a [`Snapshot`](crate::Snapshot), and replace the previous ones.
+    /// Store these bytes, which are a [`Snapshot`](crate::interface::Snapshot), and replace the previous ones.
     /// Replace them atomically: after a crash, either the old or the new bytes must be complete.
     Persist(Bytes),
     /// A query that only the driver or the application can answer. Respond with

@@ -1,6 +1,6 @@
 //! Messages between the components of a node.
 //!
-//! Components do not call each other. Each one records changes in the [`Context`](crate::Context).
+//! Components do not call each other. Each one records changes in the [`Context`](crate::interface::Context).
 //! [`Node`](crate::Node) then dispatches every change to every component, in a fixed order, until
 //! none is left.
 
@@ -193,7 +193,7 @@ pub enum Change {
     /// The set of members changed.
     MembersChanged,
     /// A connected peer became a neighbor in the overlay. See
-    /// [`Context::neighbor_up`](crate::Context::neighbor_up).
+    /// [`Context::neighbor_up`](crate::interface::Context::neighbor_up).
     NeighborUp {
         /// The neighbor and its incarnation.
         instance: Instance,

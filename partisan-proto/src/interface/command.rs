@@ -13,7 +13,7 @@ use crate::types::{
 };
 use crate::wire::{Destination, PartitionId};
 
-/// A command of the application. The driver passes it to the node with a [`Ticket`](crate::Ticket).
+/// A command of the application. The driver passes it to the node with a [`Ticket`](crate::types::Ticket).
 /// The node replies exactly once, with [`Action::Reply`](crate::Action::Reply).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]

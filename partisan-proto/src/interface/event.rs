@@ -152,7 +152,7 @@ pub enum Event {
         room: Room,
     },
     /// A sender on the driver's fast path is waiting for a session on demand. See
-    /// [`Routes::awaits_session`](crate::Routes::awaits_session).
+    /// [`Routes::awaits_session`](crate::interface::Routes::awaits_session).
     SessionWanted {
         /// The node that it sends to.
         node: NodeId,

@@ -62,7 +62,7 @@ impl Node {
     ///
     /// Call it just before the final [`Command::Leave`](crate::Command::Leave) or
     /// [`Command::Stop`](crate::Command::Stop), and only if every request of a peer passes through this
-    /// node. A [`ProcessHost`](crate::process_host::ProcessHost) does so by itself.
+    /// node. A [`ProcessHost`](crate::driver::process_host::ProcessHost) does so by itself.
     #[doc(alias = "GOAWAY")]
     pub fn stop_serving(&mut self, now: Instant, out: &mut Outbox) {
         self.run_at(now, out, |parts, cx| {

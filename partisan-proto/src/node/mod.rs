@@ -510,7 +510,7 @@ impl Node {
 
     /// The lanes on which requests or replies are queued under backpressure. A driver that bypasses
     /// the node must pause its messages on these lanes, or they would overtake the queued ones.
-    pub fn lanes_with_waiting_calls(&self) -> impl Iterator<Item = crate::ConnectionId> {
+    pub fn lanes_with_waiting_calls(&self) -> impl Iterator<Item = crate::types::ConnectionId> {
         let routes = self.optional.get().map(|parts| parts.calls.table.blocked_routes());
         routes.into_iter().flatten().map(|route| route.connection)
     }

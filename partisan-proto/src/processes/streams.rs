@@ -559,7 +559,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::ProcessAct;
+    use crate::interface::ProcessAct;
     use crate::processes::{Actor, Effect, Solo};
     use crate::types::{NodeId, RequestId};
 

@@ -109,7 +109,7 @@ impl ControlMessage {
     ///
     /// # Errors
     /// Returns the message itself if it is not a valid `T`. If a manager returns that error from
-    /// [`receive`](crate::Manager::receive), the session is closed.
+    /// [`receive`](crate::membership::Manager::receive), the session is closed.
     pub fn into_custom<T: Custom>(self) -> Result<T, Box<Self>> {
         if let Self::Custom(message) = &self
             && *message.name == *T::NAME.as_bytes()

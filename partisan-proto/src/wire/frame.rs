@@ -354,7 +354,7 @@ pub fn encode(frame: &Frame, out: &mut Vec<u8>) {
 /// nothing and returns `false` when that would not be shorter.
 ///
 /// Not all peers accept compressed frames, so check
-/// [`PeerRoutes::compresses`](crate::PeerRoutes::compresses) first.
+/// [`PeerRoutes::compresses`](crate::interface::PeerRoutes::compresses) first.
 pub fn compress_frame(encoded: &[u8], out: &mut Vec<u8>) -> bool {
     compress(COMPRESSED, encoded, out)
 }

@@ -106,7 +106,7 @@ impl Frame {
 
     /// Whether this frame is an end-of-lane marker. A multi-threaded driver must not send any
     /// message after it on that lane while
-    /// [`Routes::awaits_session`](crate::Routes::awaits_session) is true.
+    /// [`Routes::awaits_session`](crate::interface::Routes::awaits_session) is true.
     #[doc(hidden)]
     #[must_use]
     pub fn is_end_marker(&self) -> bool {

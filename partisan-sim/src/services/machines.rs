@@ -5,7 +5,8 @@ use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use partisan_tokio::{Address, NodeId, NodeName, Settings};
+use partisan_tokio::membership::Address;
+use partisan_tokio::{NodeId, NodeName, Settings};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};

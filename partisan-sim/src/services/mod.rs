@@ -61,7 +61,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use partisan_tokio::{DriverConfig, SimulatedNetwork};
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::testing::SimulatedNetwork;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::Span;

@@ -12,7 +12,7 @@ use partisan_proto::processes::behaviour::{
 };
 use partisan_proto::processes::{Effect, Solo};
 use partisan_proto::types::{CallError, ExitReason, Failure};
-use partisan_tokio::ServerStartError;
+use partisan_tokio::behaviour::ServerStartError;
 use tokio::time::{Instant, sleep_until};
 
 /// The initial wall-clock time since the Unix epoch, the same as in a simulated network.

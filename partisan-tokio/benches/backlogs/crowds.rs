@@ -8,20 +8,18 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use partisan_proto::NodeId;
 use partisan_proto::config::{ClientServerConfig, ManagerConfig};
+use partisan_proto::driver::host::Service;
 use partisan_proto::driver::mailbox::{Admission, Arrival, FlowControl, Load, Sender};
 use partisan_proto::endpoint::Network;
 use partisan_proto::interface::{self, Server};
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::topics::{TopicCall, TopicName, TopicServer};
 use partisan_proto::processes::{self, client};
 use partisan_proto::types::Epoch;
 use partisan_proto::wire::Destination;
-use partisan_tokio::process::Process;
+use partisan_tokio::membership::Tag;
+use partisan_tokio::process::{Input, Process, Signal, SpawnOptions};
 use partisan_tokio::testing::SimulatedNetwork;
-use partisan_tokio::{
-    Contact, Input, Node, NodeName, ProcessId, SendOptions, Settings, Signal, SpawnOptions, Tag,
-    Topic, WhenFull,
-};
+use partisan_tokio::{Contact, Node, NodeName, ProcessId, SendOptions, Settings, Topic, WhenFull};
 use tokio::time::sleep;
 
 use crate::callgrind::start_counting;

@@ -12,11 +12,11 @@ use partisan_proto::endpoint::Network;
 use partisan_proto::interface;
 use partisan_tokio::behaviour::gen_event::{Ask, Bus, EventManager, Handled, Handler, HandlerId};
 use partisan_tokio::behaviour::{ActorContext, AsyncServerProcess, ServerRef};
-use partisan_tokio::process::{NodeFilter, Process};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::process::{Input, NodeFilter, Process, Signal, SpawnOptions};
+use partisan_tokio::settings::DriverConfig;
 use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
-use partisan_tokio::{
-    DriverConfig, Input, Keyed, KeyedOptions, LeaseOptions, Node, SendOptions, Signal, SpawnOptions,
-};
+use partisan_tokio::{Keyed, KeyedOptions, Node, SendOptions};
 use tokio::time::sleep;
 
 use crate::callgrind::start_counting;

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use partisan_proto::types::Compression;
 use partisan_proto::{ChannelOptions, SendReliable};
-use partisan_tokio::{
-    ChannelName, Channels, Config, LabelId, LabelName, Mailbox, Node, SendOptions,
-};
+use partisan_tokio::messaging::{LabelId, LabelName};
+use partisan_tokio::settings::{ChannelName, Channels, Config};
+use partisan_tokio::{Mailbox, Node, SendOptions};
 use tokio::task::JoinSet;
 
 use crate::harness::{Plan, Table, figure, text};

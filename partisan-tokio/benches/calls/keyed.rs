@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use partisan_tokio::behaviour::{
     ActorContext, CallResult, Caller, GenServer, Never, Next, Protocol, ServerHandle, ServerProcess,
 };
-use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, Node, ProcessId};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{Keyed, KeyedOptions, Node, ProcessId};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 

@@ -29,7 +29,8 @@ use bare::Bare;
 use bytes::Bytes;
 use callers::{Sample, time_calls};
 use harness::{Latency, Plan, Rounds, TIMEOUT, Table, figure, join, runtime, start_node};
-use partisan_tokio::{CallOptions, Input, Node, Process, ProcessId, Signal, SpawnOptions};
+use partisan_tokio::process::{Input, Process, Signal, SpawnOptions};
+use partisan_tokio::{CallOptions, Node, ProcessId};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 

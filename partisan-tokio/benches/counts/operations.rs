@@ -6,12 +6,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use partisan_tokio::behaviour::ServerHandle;
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::messaging::{Broadcast, Overflow};
 use partisan_tokio::prelude::*;
+use partisan_tokio::process::SpawnOptions;
 use partisan_tokio::testing::LocalCluster;
-use partisan_tokio::{
-    Broadcast, CallOptions, LeaseOptions, Overflow, ProcessName, SendOptions, SpawnOptions,
-    WhenFull,
-};
+use partisan_tokio::{CallOptions, ProcessName, SendOptions, WhenFull};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Mutex, Notify};
 

@@ -7,7 +7,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
-use partisan_tokio::{Group, Node, SpawnOptions, TopicEvent};
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::{Group, Node, TopicEvent};
 use tokio::task::JoinSet;
 
 use crate::Bench;

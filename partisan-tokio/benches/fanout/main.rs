@@ -25,8 +25,9 @@ use harness::{
     Plan, TIMEOUT, Table, await_peers, figure, join, repeat_until, run_on, runtime, start_node,
     text, usage,
 };
+use partisan_tokio::Node;
 use partisan_tokio::partisan_proto::config::HandlerOptions;
-use partisan_tokio::{Config, Node};
+use partisan_tokio::settings::Config;
 use rows::{ALL_SEND, Row, Sender};
 use tokio::runtime::Runtime;
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use partisan_tokio::{
-    Broadcast, Group, Input, Node, NodeId, Overflow, SendOptions, SpawnOptions, Topic, TopicEvent,
-    WhenFull,
-};
+use partisan_tokio::messaging::{Broadcast, Overflow};
+use partisan_tokio::process::{Input, SpawnOptions};
+use partisan_tokio::{Group, Node, NodeId, SendOptions, Topic, TopicEvent, WhenFull};
 
 use crate::Arrivals;
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use partisan_tokio::{Config, Contact, Node, NodeName, Settings};
+use partisan_tokio::settings::Config;
+use partisan_tokio::{Contact, Node, NodeName, Settings};
 use tokio::runtime::{Builder, Runtime};
 
 /// How long a join or a call may take. Only a failing run waits this long.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use partisan_proto::ChannelOptions;
 use partisan_proto::config::Secret;
-use partisan_tokio::{ChannelName, Channels, Config, Contact, Mailbox, Node, NodeId, SendOptions};
+use partisan_tokio::settings::{ChannelName, Channels, Config};
+use partisan_tokio::{Contact, Mailbox, Node, NodeId, SendOptions};
 
 use crate::harness::{TIMEOUT, start_node};
 use crate::link::{Link, PINGERS, Ping, pinger};

@@ -5,7 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use partisan_tokio::{CallOptions, Node, NodeId, ProcessName, StreamListener};
+use partisan_tokio::messaging::StreamListener;
+use partisan_tokio::{CallOptions, Node, NodeId, ProcessName};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};

@@ -13,7 +13,8 @@ mod server;
 use std::error::Error;
 use std::time::Duration;
 
-use partisan_tokio::{Contact, Node, ProcessName, ServerHandle, Settings};
+use partisan_tokio::behaviour::ServerHandle;
+use partisan_tokio::{Contact, Node, ProcessName, Settings};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -6,8 +6,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::{Address, Node, ProcessName, Settings, StartOptions};
+use partisan_tokio::behaviour::{
+    AsyncContext, AsyncServer, AsyncServerProcess, Protocol, StartOptions,
+};
+use partisan_tokio::membership::Address;
+use partisan_tokio::{Node, ProcessName, Settings};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};

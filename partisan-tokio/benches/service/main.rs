@@ -21,9 +21,11 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 use harness::{Latency, Plan, Rounds, TIMEOUT, await_peers, node_name, start_node, usage};
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::settings::Config;
 use partisan_tokio::{
-    CallOptions, Config, Contact, Keyed, KeyedOptions, LeaseOptions, Node, NodeName, SpawnOptions,
-    Topic, TopicEvent, WhenFull,
+    CallOptions, Contact, Keyed, KeyedOptions, Node, NodeName, Topic, TopicEvent, WhenFull,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -8,9 +8,10 @@ use partisan_proto::types::{CallError, Failure, Target};
 use partisan_proto::{Duration, ProcessId};
 use tokio::task::{JoinSet, coop};
 
+use crate::calls::RequestError;
 use crate::io::TaskKind;
 use crate::types::boxed::Boxed;
-use crate::{Node, RequestError, SendOptions};
+use crate::{Node, SendOptions};
 
 /// A guard that sends a request's [withdrawal](Request::withdrawal) on drop, unless it is released.
 pub(super) struct WithdrawOnDrop<'a>(&'a Node, Option<(Target, Bytes)>);

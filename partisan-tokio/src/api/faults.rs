@@ -18,7 +18,7 @@ impl Node {
     ///
     /// The interposer is called for one message at a time, by the task that sends or receives it.
     /// It must not send messages itself, and must not block. When it panics, the message passes
-    /// unchanged and is counted ([`NodeCounters::uninterposed`](crate::NodeCounters)).
+    /// unchanged and is counted ([`NodeCounters::uninterposed`](crate::operations::NodeCounters)).
     ///
     /// The interposer is dropped when the node stops. If it holds a [`Node`], it keeps that node
     /// running until then. After the node has stopped, this method does nothing. Its `Drop`

@@ -28,10 +28,14 @@ use tokio::task::coop;
 
 use super::client::of_call;
 use super::pubsub::{Backend, PubSub};
+use crate::behaviour::ServerStartError;
+use crate::calls::RequestError;
 use crate::driver::services::Slot;
+use crate::membership::View;
+use crate::process::{Process, SpawnOptions};
 use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
-use crate::{Node, Process, RequestError, SendError, ServerStartError, SpawnOptions, View};
+use crate::{Node, SendError};
 
 pub use any_member::AnyMember;
 

@@ -24,10 +24,12 @@ use crate::api::Node;
 use crate::api::calls::Method;
 use crate::api::leases::Leases;
 use crate::api::process::actor::{NestedCall, actor_task, is_in_keyed_server};
+use crate::calls::RequestError;
 use crate::driver::calls::keyed::KeyedStats;
+use crate::process::SpawnOptions;
 use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
-use crate::{CallOptions, NodeError, RequestError, SpawnOptions};
+use crate::{CallOptions, NodeError};
 
 /// A handle for calling one kind of virtual actor by server key. Each key has one server in the
 /// cluster, which starts on demand. See [`partisan_proto::processes::keyed`] for the guarantees.

@@ -347,7 +347,7 @@ impl Lease {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::LocalCluster;
+    use crate::testing::LocalCluster;
 
     #[tokio::test]
     async fn after_a_system_suspend_a_lease_is_invalid_until_renewed() {

@@ -124,7 +124,7 @@ impl Node {
     }
 
     /// The file system of the node's machine: the real one in production, and a simulated disk in
-    /// a [`SimulatedNetwork`](crate::SimulatedNetwork).
+    /// a [`SimulatedNetwork`](crate::testing::SimulatedNetwork).
     ///
     /// This is always the handle from the node's start. After a simulated crash or kill, its
     /// operations never complete, so a task that has outlived the node cannot touch the files of its

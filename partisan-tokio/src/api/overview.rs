@@ -43,7 +43,7 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError`]. A node older than 0.1.2 replies
-    /// [`Failure::NoFunction`](crate::Failure::NoFunction).
+    /// [`Failure::NoFunction`](crate::calls::Failure::NoFunction).
     pub async fn overview_on(
         &self,
         node: impl Into<Recipient>,

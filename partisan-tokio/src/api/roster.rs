@@ -9,7 +9,9 @@ use partisan_proto::processes::groups::{GROUP_SERVER, GroupServer, RosterEntry, 
 use partisan_proto::wire::Destination;
 
 use super::groups::to_group_error;
-use crate::{GroupError, Node, Process, SendOptions, ServerStartError, SpawnOptions};
+use crate::behaviour::ServerStartError;
+use crate::process::{Process, SpawnOptions};
+use crate::{GroupError, Node, SendOptions};
 
 /// How many events wait for a reader. Further changes are merged into their net difference.
 const MAX_QUEUED_EVENTS: usize = 16;

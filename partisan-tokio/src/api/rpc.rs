@@ -81,7 +81,7 @@ pub(super) fn function(node: impl Into<Recipient>, name: &str) -> Result<Server,
 impl Node {
     /// Registers a function that any node, including this one, can call by name. Concurrent
     /// requests run in separate tasks, so a slow one does not delay others. At most
-    /// [`DriverConfig::running_functions`](crate::DriverConfig::running_functions) run at a time.
+    /// [`DriverConfig::running_functions`](crate::settings::DriverConfig::running_functions) run at a time.
     ///
     /// The caller gets the result of `run`. An `Err` arrives as [`Failure::Thrown`];
     /// [`RequestError::thrown`] decodes it. A panic arrives as [`Failure::Exited`] with

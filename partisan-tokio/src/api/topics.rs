@@ -25,15 +25,16 @@ use tokio::task::coop;
 use tokio::time::{sleep, timeout};
 
 use super::pubsub::{Backend, PubSub};
+use crate::behaviour::ServerStartError;
+use crate::calls::RequestError;
 use crate::driver::connections::{MIN_SHARED_PAYLOAD, Payload};
 use crate::driver::sending::Envelope;
 use crate::driver::services::{PublishLock, Services};
+use crate::process::{Process, SpawnOptions};
 use crate::types::boxed::Boxed;
 use crate::types::scheduling::poll_unit;
 use crate::types::sync::RwLock;
-use crate::{
-    Node, NodeError, Process, RequestError, SendError, SendOptions, ServerStartError, SpawnOptions,
-};
+use crate::{Node, NodeError, SendError, SendOptions};
 
 /// A cluster-wide pub/sub topic whose messages have the type `T`. Its guarantees are documented in
 /// [`partisan_proto::processes::topics`].

@@ -85,7 +85,7 @@ impl Task {
     #[cfg(feature = "service")]
     pub(crate) fn once(driver: &Arc<Driver>, address: partisan_proto::Address) -> Self {
         let machine = driver.machine.clone();
-        let every = crate::DiscoveryConfig::default().every;
+        let every = crate::settings::DiscoveryConfig::default().every;
         Self::with_policy(
             driver,
             Box::new(super::HostName { machine, address, every }),

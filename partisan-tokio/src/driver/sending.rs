@@ -311,7 +311,9 @@ mod tests {
     use bytes::Bytes;
     use partisan_proto::{ChannelName, ChannelOptions, Channels, Config};
 
-    use crate::{DriverConfig, LocalCluster, SendOptions};
+    use crate::SendOptions;
+    use crate::settings::DriverConfig;
+    use crate::testing::LocalCluster;
 
     #[tokio::test]
     async fn a_message_is_rejected_only_when_every_lane_is_full() {

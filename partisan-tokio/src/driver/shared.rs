@@ -227,7 +227,7 @@ pub(crate) struct Driver {
     pub(crate) protocol_counters: Mutex<Counters>,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) readiness: Mutex<Readiness>,
-    /// Each [`ReadyGuard`](crate::ReadyGuard) holds a clone.
+    /// Each [`ReadyGuard`](crate::operations::ReadyGuard) holds a clone.
     pub(crate) ready_guards: Arc<()>,
 
     // The state of other features.

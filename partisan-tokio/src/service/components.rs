@@ -12,7 +12,9 @@ use super::control::socket::Control;
 use super::plan::Plan;
 use crate::discovery::{Discovery, Task};
 use crate::driver::event_loop::LoopRequest;
-use crate::{DiscoveryConfig, HttpOptions, HttpServer, Node, NodeError};
+use crate::operations::{HttpOptions, HttpServer};
+use crate::settings::DiscoveryConfig;
+use crate::{Node, NodeError};
 
 /// The running components. They stop when this is dropped.
 #[derive(Debug)]

@@ -7,7 +7,8 @@ use partisan_proto::config::ManagerConfig;
 use super::components::Components;
 use super::control::Host;
 use super::plan::Plan;
-use crate::{Config, Node, NodeError, Settings};
+use crate::settings::Config;
+use crate::{Node, NodeError, Settings};
 
 /// Reloads the settings. Returns a description of what differs from `plan` and what was applied.
 pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Components) -> String {

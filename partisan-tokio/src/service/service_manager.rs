@@ -8,7 +8,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::text::harmless;
-use crate::{HealthError, Node};
+use crate::Node;
+use crate::operations::HealthError;
 
 /// How long to wait for readiness before sending `READY=1` anyway. The machine's boot waits for
 /// that message, and the other nodes may be down indefinitely.
@@ -210,7 +211,8 @@ mod elsewhere {
 mod tests {
     use std::os::unix::net::UnixDatagram;
 
-    use crate::{Settings, SimulatedNetwork};
+    use crate::Settings;
+    use crate::testing::SimulatedNetwork;
 
     use super::*;
 

@@ -46,7 +46,7 @@ pub(crate) struct Sample {
     pub(crate) not_stored: Option<String>,
     /// Describes a write of the fencing token that has stalled.
     pub(crate) fence_stall: Option<String>,
-    /// Whether a [`ReadyGuard`](crate::ReadyGuard) exists.
+    /// Whether a [`ReadyGuard`](crate::operations::ReadyGuard) exists.
     pub(crate) is_starting: bool,
     pub(crate) certificate: Option<CertificateStatus>,
     /// `None` if the roster is off.

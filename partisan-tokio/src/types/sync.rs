@@ -51,7 +51,8 @@ impl<T> RefUnwindSafe for RwLock<T> {}
 mod tests {
     use super::*;
     use crate::api::process::NodeMonitor;
-    use crate::{Mailbox, Node, Process};
+    use crate::process::Process;
+    use crate::{Mailbox, Node};
 
     fn is_usable_after_a_panic<T: UnwindSafe + RefUnwindSafe>() {}
 

@@ -9,7 +9,9 @@ use partisan_proto::types::Target;
 use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, Protocol, ServerRef,
 };
-use partisan_tokio::{Node, Process, SendOptions, SimulatedNetwork};
+use partisan_tokio::process::Process;
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Node, SendOptions};
 use tokio::time::Instant;
 
 use crate::support::hung_client::HungClient;

@@ -12,11 +12,14 @@ use partisan_proto::config::{HandlerOptions, ManagerConfig, StaticConfig, StoreC
 use partisan_proto::interface::Fetched;
 use partisan_proto::types::{HandlerName, MessageId};
 use partisan_proto::wire::BroadcastMessage;
-use partisan_tokio::{
-    Broadcast, BroadcastHandler, Broadcasts, CommandError, Config, DriverConfig, HandlerError,
-    Input, LocalCluster, Node, NodeError, Overflow, ReceivedBroadcast, SendError, SendOptions,
-    SimulatedNetwork,
+use partisan_tokio::membership::CommandError;
+use partisan_tokio::messaging::{
+    Broadcast, BroadcastHandler, Broadcasts, HandlerError, Overflow, ReceivedBroadcast,
 };
+use partisan_tokio::process::Input;
+use partisan_tokio::settings::{Config, DriverConfig};
+use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
+use partisan_tokio::{Node, NodeError, SendError, SendOptions};
 use tokio::sync::mpsc;
 
 async fn next(broadcasts: &mut Broadcasts) -> ReceivedBroadcast {

@@ -6,10 +6,10 @@ use partisan_proto::processes::behaviour::supervisor::{ChildSpec, Strategy};
 use partisan_proto::processes::behaviour::{Supervisor, SupervisorProcess};
 use partisan_proto::processes::groups::{GROUP_SERVER, GroupServer, NAME_LOST, Value, ValueError};
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
-use partisan_tokio::{
-    Config, DriverConfig, ExitReason, Group, GroupError, Input, MemberChange, Node, Process,
-    ProcessId, SendOptions, Signal, SimulatedNetwork, SpawnOptions,
-};
+use partisan_tokio::process::{Input, Process, Signal, SpawnOptions};
+use partisan_tokio::settings::{Config, DriverConfig};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{ExitReason, Group, GroupError, MemberChange, Node, ProcessId, SendOptions};
 use tokio::sync::mpsc;
 
 use crate::support::{DEADLINE, eventually, joined, pair, pass, simulated, simulated_pair, soon};

@@ -8,10 +8,10 @@ use crate::support::{
     DEADLINE, address, config, contact, name, notified, pair, reserved_address, settings, soon,
     start, start_simulated,
 };
-use partisan_tokio::{
-    CommandError, LocalCluster, Node, NodeError, NodeEvent, Notification, ProcessName,
-    SpawnOptions, StartError,
-};
+use partisan_tokio::membership::{CommandError, Notification};
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Node, NodeError, NodeEvent, ProcessName, StartError};
 
 #[tokio::test]
 async fn each_port_that_the_system_chose_is_advertised() {
@@ -114,7 +114,7 @@ async fn a_killed_node_is_noticed_and_returns_on_another_port_as_one_member() {
     cluster.node(2).join(cluster.contact(0)).await.unwrap();
 
     for node in &cluster.nodes()[..2] {
-        let replaced = |view: &partisan_tokio::View| {
+        let replaced = |view: &partisan_tokio::membership::View| {
             let found: Vec<_> = view.members.iter().filter(|m| m.spec.id() == gone).collect();
             view.is_fully_connected(gone)
                 && found.len() == 1
@@ -250,7 +250,7 @@ async fn a_process_that_starts_while_its_node_stops_gets_an_exit_signal() {
                     number += 1;
                     let name = ProcessName::new(&format!("p{number}")).unwrap();
                     let options = SpawnOptions::default().name(name).trap_exit();
-                    let task = |mut process: partisan_tokio::Process| async move {
+                    let task = |mut process: partisan_tokio::process::Process| async move {
                         // The process exits on its first input, which is the exit signal.
                         process.receive().await;
                         partisan_tokio::ExitReason::Normal

@@ -4,8 +4,10 @@
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use partisan_tokio::Contact;
+use partisan_tokio::calls::Failure;
+use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::prelude::*;
-use partisan_tokio::{Contact, Failure, LeaseOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::support::log::Log;

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use partisan_proto::config::{ManagerConfig, OnDemandConfig, StaticConfig};
 use partisan_tokio::behaviour::{Messages, ServerRef};
-use partisan_tokio::process::Lane;
-use partisan_tokio::{
-    ChannelOptions, Channels, Config, ExitReason, Input, Node, NodeId, Process, Settings, Signal,
-    SimulatedNetwork,
-};
+use partisan_tokio::process::{Input, Lane, Process, Signal};
+use partisan_tokio::settings::{ChannelOptions, Channels, Config};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{ExitReason, Node, NodeId, Settings};
 use tokio::time::Instant;
 
 use crate::support::{

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_tokio::{
-    CallOptions, Config, DriverConfig, Input, LocalCluster, Node, NodeEvent, Process, SendOptions,
-    SimulatedNetwork,
-};
+use partisan_tokio::process::{Input, Process};
+use partisan_tokio::settings::{Config, DriverConfig};
+use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
+use partisan_tokio::{CallOptions, Node, NodeEvent, SendOptions};
 use tokio::time::Instant;
 
 use crate::support::pass;

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use partisan_proto::types::read_whole;
-use partisan_tokio::{
-    CallError, CallOptions, ExitReason, Failure, Node, Process, ProcessId, ProcessName,
-    RequestError, Signal, SimulatedNetwork, StreamError, StreamListener, StreamReader,
-    StreamWindow, StreamWriter,
+use partisan_tokio::calls::{Failure, RequestError};
+use partisan_tokio::messaging::{
+    StreamError, StreamListener, StreamReader, StreamWindow, StreamWriter,
 };
+use partisan_tokio::process::{Process, Signal};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{CallError, CallOptions, ExitReason, Node, ProcessId, ProcessName};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 

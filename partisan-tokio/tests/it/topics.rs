@@ -9,10 +9,11 @@ use partisan_proto::ExitReason;
 use partisan_proto::messaging::interposition::{Passing, Verdict};
 use partisan_proto::processes::topics::{TOPIC_SERVER, TopicRefusal};
 use partisan_tokio::TopicEvent::{Message, Missed};
-use partisan_tokio::{
-    ChannelId, Config, DriverConfig, LocalCluster, Node, Process, SendOptions, SimulatedNetwork,
-    SpawnOptions, Topic, TopicError, TopicEvent, WhenFull,
-};
+use partisan_tokio::messaging::ChannelId;
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::settings::{Config, DriverConfig};
+use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
+use partisan_tokio::{Node, SendOptions, Topic, TopicError, TopicEvent, WhenFull};
 use tokio::time::timeout;
 
 use crate::support::proxy::Cut;

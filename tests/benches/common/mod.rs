@@ -6,7 +6,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use partisan_sim::services::Simulation;
-use partisan_tokio::{ExitReason, NetworkEvent, Node, NodeId, NodeName, ProcessName, SpawnOptions};
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::testing::NetworkEvent;
+use partisan_tokio::{ExitReason, Node, NodeId, NodeName, ProcessName};
 use tokio::time::{Instant, sleep_until};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);

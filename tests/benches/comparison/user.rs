@@ -10,13 +10,12 @@ use futures_util::{Stream, StreamExt, stream};
 use partisan_proto::processes::groups::MemberChange;
 use partisan_proto::wire::Destination;
 use partisan_tokio::behaviour::{AsyncServerProcess, ServerRef, StartOptions};
+use partisan_tokio::leases::Leases;
 use partisan_tokio::membership::RosterEvent;
-use partisan_tokio::messaging::SendReliable;
+use partisan_tokio::messaging::{Broadcast, Overflow, SendReliable, StreamReader};
 use partisan_tokio::prelude::*;
-use partisan_tokio::{
-    AnyMember, Broadcast, CallOptions, Group, Input, Leases, Overflow, Process, SendOptions,
-    SpawnOptions, StreamReader,
-};
+use partisan_tokio::process::{Input, Process, SpawnOptions};
+use partisan_tokio::{AnyMember, CallOptions, Group, SendOptions};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep_until, timeout};
 

@@ -6,9 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use partisan_proto::Notification;
 use partisan_sim::services::Simulation;
 use partisan_tokio::discovery::{Discover, Discovering, Found};
-use partisan_tokio::{
-    Contact, Node, NodeEvent, NodeId, Service, ServiceOptions, Settings, SimulatedNetwork,
-};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Contact, Node, NodeEvent, NodeId, Service, ServiceOptions, Settings};
 use tokio::time::{Instant, timeout};
 
 use crate::common::{self, Overlay, address, id, name};

@@ -8,8 +8,9 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use partisan_sim::services::Simulation;
 use partisan_tokio::behaviour::{AsyncServerProcess, ServerRef, StartOptions};
+use partisan_tokio::calls::RequestError;
 use partisan_tokio::prelude::*;
-use partisan_tokio::{Group, ProcessName, RequestError};
+use partisan_tokio::{Group, ProcessName};
 use tokio::time::{Duration, Instant, interval};
 
 use crate::common::{self, Overlay, address, id, name};
@@ -224,9 +225,10 @@ async fn call_pool(_: &Node, pool: &Group, number: usize) -> Result<(), RequestE
 async fn call_pool(node: &Node, pool: &Group, number: usize) -> Result<(), RequestError> {
     let members = pool.processes().await.unwrap_or_default();
     let Some(member) = members.get(number / 2 % members.len().max(1)) else {
-        return Err(
-            partisan_tokio::CallError::NotSent(partisan_tokio::CommandError::Stopping).into()
-        );
+        return Err(partisan_tokio::CallError::NotSent(
+            partisan_tokio::membership::CommandError::Stopping,
+        )
+        .into());
     };
     node.server::<Worker>(*member).call_with(&number, TIMEOUT).await
 }

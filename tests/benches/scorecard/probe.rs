@@ -4,8 +4,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use partisan_proto::Notification;
 use partisan_tokio::behaviour::{AsyncServerProcess, ServerRef, StartOptions};
+use partisan_tokio::messaging::StreamReader;
 use partisan_tokio::prelude::*;
-use partisan_tokio::{CallOptions, NodeEvent, NodeId, SendOptions, StreamReader};
+use partisan_tokio::{CallOptions, NodeEvent, NodeId, SendOptions};
 use tokio::io::AsyncWriteExt;
 
 use crate::common::{monitor_exit, process_name};

@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
 use partisan_sim::services::Simulation;
-use partisan_tokio::Overflow;
+use partisan_tokio::messaging::Overflow;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 
 use crate::cluster::Cluster;

@@ -1,7 +1,7 @@
 //! The program that each machine runs: it receives every kind of traffic, and can send it.
 
+use partisan_tokio::messaging::{Broadcast, Overflow};
 use partisan_tokio::prelude::*;
-use partisan_tokio::{Broadcast, Overflow};
 use tokio::time::Instant;
 
 use crate::probe::Probe;

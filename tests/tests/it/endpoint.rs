@@ -15,7 +15,8 @@ use partisan_proto::interface::Snapshot;
 use partisan_proto::processes::behaviour::ServerRef;
 use partisan_proto::wire::Destination;
 use partisan_proto::{Contact, SendReliable};
-use partisan_tokio::{EncryptionMode, Node, SendOptions, Settings};
+use partisan_tokio::settings::EncryptionMode;
+use partisan_tokio::{Node, SendOptions, Settings};
 
 use example::{Counter, Driver};
 

@@ -3,12 +3,12 @@
 
 use partisan_proto::Config;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_sim::paper::churn::churn;
-use partisan_sim::paper::hyparview::{self, Subject};
-use partisan_sim::paper::plumtree::{self, Single};
-use partisan_sim::paper::storm::{Storm, storm};
-use partisan_sim::paper::xbot::{self, Subjects};
-use partisan_sim::paper::{Findings, Row, baseline, config, mesh, scamp};
+use partisan_sim::showcase::paper::churn::churn;
+use partisan_sim::showcase::paper::hyparview::{self, Subject};
+use partisan_sim::showcase::paper::plumtree::{self, Single};
+use partisan_sim::showcase::paper::storm::{Storm, storm};
+use partisan_sim::showcase::paper::xbot::{self, Subjects};
+use partisan_sim::showcase::paper::{Findings, Row, baseline, config, mesh, scamp};
 use partisan_sim::tier;
 
 const SEED: u64 = 1;

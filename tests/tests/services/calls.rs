@@ -8,9 +8,10 @@ use partisan_proto::types::planted::Bug;
 use partisan_proto::types::{Failure, ReplyTo, write_whole};
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_tokio::{
-    CallError, CallOptions, Input, LocalCluster, Node, Process, ProcessId, RequestError,
-};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::process::{Input, Process};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{CallError, CallOptions, Node, ProcessId};
 
 use crate::support::{MINUTE, Outcome, cluster, pass};
 

@@ -6,7 +6,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::poll;
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_tokio::{LeaseOptions, Leases, LocalCluster, Node, Process, SpawnOptions};
+use partisan_tokio::Node;
+use partisan_tokio::leases::{LeaseOptions, Leases};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::testing::LocalCluster;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 

@@ -9,7 +9,8 @@ use partisan_sim::tier;
 use partisan_tokio::behaviour::{
     AsyncContext, AsyncServer, AsyncServerProcess, Protocol, ServerRef,
 };
-use partisan_tokio::{ExitReason, Failure, Node};
+use partisan_tokio::calls::Failure;
+use partisan_tokio::{ExitReason, Node};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

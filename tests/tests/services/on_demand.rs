@@ -8,9 +8,11 @@ use partisan_proto::CommandError;
 use partisan_proto::config::{Config, ManagerConfig, StaticConfig};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::process::{Input, SpawnOptions};
+use partisan_tokio::testing::LocalCluster;
 use partisan_tokio::{
-    CallOptions, Input, Keyed, KeyedError, KeyedOptions, LeaseOptions, LocalCluster, Node, NodeId,
-    SendError, SendOptions, SpawnOptions, TopicEvent,
+    CallOptions, Keyed, KeyedError, KeyedOptions, Node, NodeId, SendError, SendOptions, TopicEvent,
 };
 
 use crate::support::{Constant, Outcome, join_as_tree, partial_view, pass, start_unjoined};

@@ -11,7 +11,8 @@ use partisan_proto::driver::host::CRASH_GRACE;
 use partisan_proto::interface::{AliasUntil, MonitorOptions};
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_tokio::{ExitReason, SpawnOptions};
+use partisan_tokio::ExitReason;
+use partisan_tokio::process::SpawnOptions;
 use tokio::time::{Instant, timeout};
 
 use crate::memory::PROBE;
@@ -107,7 +108,8 @@ fn canceled_spawns_monitors_and_aliases_leak_nothing() {
         let node = cluster.node(0);
         let mut process = node.attach(SpawnOptions::default()).await?;
         let watched = node.attach(SpawnOptions::default()).await?;
-        let idle = async |mut process: partisan_tokio::Process| _ = process.receive().await;
+        let idle =
+            async |mut process: partisan_tokio::process::Process| _ = process.receive().await;
         let alias = MonitorOptions { alias: Some(AliasUntil::TakenBack), ..Default::default() };
 
         assert!(node.spawn(idle).now_or_never().is_none());

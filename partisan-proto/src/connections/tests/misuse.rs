@@ -126,7 +126,7 @@ fn an_acceptor_cannot_begin_a_session_with_an_old_epoch() {
     let mut raw = RawPeer::new();
     let contact = crate::Contact::at(super::net::address(7));
     let command = crate::Command::Join(contact);
-    raw.event(Event::Command { ticket: crate::Ticket(1), command });
+    raw.event(Event::Command { ticket: crate::types::Ticket(1), command });
     let connection = ConnectionId::dialled(0);
     raw.event(Event::Opened { connection });
 
@@ -414,7 +414,10 @@ fn events_about_unknown_connections_are_ignored() {
     raw.event(Event::Opened { connection: other });
     raw.event(Event::Received { connection: other, frame: app() });
     raw.event(Event::Closed { connection: other, reason: CloseReason::Broken });
-    raw.event(Event::OpenFailed { connection: CONNECTION, error: crate::OpenError::Refused });
+    raw.event(Event::OpenFailed {
+        connection: CONNECTION,
+        error: crate::types::OpenError::Refused,
+    });
     raw.event(Event::Opened { connection: CONNECTION });
 
     assert!(raw.closed.is_empty());
@@ -433,7 +436,7 @@ fn refused_with(proof: impl Fn(&Hello) -> Option<crate::wire::Proof>) -> u64 {
     let mut out = Outbox::default();
     let contact = crate::Contact::at(super::net::address(1));
     let command = crate::Command::Join(contact);
-    let ticket = crate::Ticket(0);
+    let ticket = crate::types::Ticket(0);
     node.handle(now, Event::Command { ticket, command }, &mut out);
     let connection = ConnectionId::dialled(0);
     node.handle(now, Event::Opened { connection }, &mut out);

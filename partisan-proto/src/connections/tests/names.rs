@@ -4,9 +4,9 @@ use alloc::vec;
 
 use super::net::{Net, Shared, TestManager, address, channels, spec};
 use crate::config::{Config, Secret};
-use crate::interface::{Change, Command, Contact, Timer};
+use crate::interface::{Change, Command, Contact, DialError, Timer};
 use crate::types::{Address, ChannelId, CloseReason, Duration, Incarnation, Refusal};
-use crate::{DialError, NodeSpec, Notification};
+use crate::{NodeSpec, Notification};
 
 /// The default configuration without and with a secret.
 fn configs() -> [Config; 2] {

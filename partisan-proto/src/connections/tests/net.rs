@@ -8,7 +8,9 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use crate::config::{Config, Encryption};
-use crate::interface::{Change, Command, Contact, Context, Request, Signal, Timer, TlsBinding};
+use crate::interface::{
+    Change, Command, Contact, ContactId, Context, Delivery, Request, Signal, Timer, TlsBinding,
+};
 use crate::membership::Manager;
 use crate::types::{
     Address, ChannelName, ChannelOptions, Channels, CloseReason, CommandError, ConnectionId,
@@ -16,7 +18,7 @@ use crate::types::{
     OpenError, Refusal, Serial, Ticket,
 };
 use crate::wire::{ControlMessage, Frame};
-use crate::{Action, Answer, ContactId, Delivery, Event, Node, NodeOptions, Notification, Outbox};
+use crate::{Action, Answer, Event, Node, NodeOptions, Notification, Outbox};
 
 /// A manager that keeps sessions with the given nodes, and admits every peer unless `refusal` is
 /// set.

@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::net::{Net, TestManager, channels, spec};
 use crate::config::{Config, Secret};
-use crate::interface::{Command, Send};
+use crate::interface::{Command, DialError, Send};
 use crate::types::{ChannelId, CloseReason, CommandError, Duration, NodeId, Refusal};
 use crate::wire::Destination;
-use crate::{DialError, NodeSpec, Notification};
+use crate::{NodeSpec, Notification};
 
 fn config(named: &[(&str, u8)]) -> Config {
     Config { channels: channels(named), ..Config::default() }

@@ -177,7 +177,7 @@ pub trait Strategy: fmt::Debug + Send {
     /// can come before [`Strategy::peer_up`], and several times for one join. Does nothing by default.
     fn on_contact_reached(&mut self, _node: NodeId) {}
 
-    /// Called when a dial requested with [`Change::Probe`](crate::Change::Probe) fails.
+    /// Called when a dial requested with [`Change::Probe`](crate::interface::Change::Probe) fails.
     /// Does nothing by default.
     fn probe_failed(
         &mut self,
@@ -197,7 +197,7 @@ pub trait Strategy: fmt::Debug + Send {
         None
     }
 
-    /// Called when [`Timer::Strategy`](crate::Timer::Strategy), which the strategy sets, fires.
+    /// Called when [`Timer::Strategy`](crate::interface::Timer::Strategy), which the strategy sets, fires.
     /// Does nothing by default.
     fn fire(&mut self, _cx: &mut Context<'_>, _out: &mut Outcomes) {}
 

@@ -6,7 +6,7 @@
 //!
 //! 1. If it is connected to the target, it sends the message there, even with a TTL of 0.
 //! 2. It uses the next hop that the membership manager provides
-//!    ([`Manager::next_hop`](crate::Manager::next_hop)).
+//!    ([`Manager::next_hop`](crate::membership::Manager::next_hop)).
 //! 3. It uses the reverse path of the target's newest message. Sequence numbers never decrease
 //!    along such a path, so it is loop-free (as in DSDV, Perkins and Bhagwat 1994). The fallback is
 //!    the reverse path of the newest broadcast of the target's services. An answer to a topic

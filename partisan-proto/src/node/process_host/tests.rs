@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::*;
-use crate::built_in::{self, Description, SpawnRequest};
+use crate::driver::built_in::{self, Description, SpawnRequest};
 use crate::interface::{Answer, Command, Send, SendReliable, Server, Signal, SpawnOptions};
 use crate::processes::host::{NameRefused, OUTPUT_PAUSE, Service};
 use crate::processes::mailbox::INBOX_GRACE;

@@ -139,9 +139,10 @@ mod tests {
     use alloc::vec::Vec;
 
     use super::*;
+    use crate::Incarnation;
+    use crate::interface::ProcessAct;
     use crate::processes::Effect;
     use crate::types::{CallError, Instant, NodeId, ProcessId, Serial, write_whole};
-    use crate::{Incarnation, ProcessAct};
 
     fn answer(number: u64, reply: u64) -> Signal {
         Signal::Answer { number, result: Ok(write_whole(&reply).unwrap()) }

@@ -1,7 +1,7 @@
 //! How an actor finds out, during a step, whether its callers are still waiting.
 //!
 //! On a multi-threaded driver the actor queries the shared call table. A
-//! [`ProcessHost`](crate::process_host::ProcessHost) runs steps without access to its node, so
+//! [`ProcessHost`](crate::driver::process_host::ProcessHost) runs steps without access to its node, so
 //! there each actor keeps a copy of the timeout state of its own callers.
 
 use alloc::boxed::Box;

@@ -205,23 +205,23 @@ pub trait CallDriver {
     /// The connection for a frame of this length.
     ///
     /// # Errors
-    /// Like [`Routes::lane`](crate::Routes::lane).
+    /// Like [`Routes::lane`](crate::interface::Routes::lane).
     fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError>;
 
-    /// Each of the [`Routes::parallel_lanes`](crate::Routes::parallel_lanes), with the bytes in its
+    /// Each of the [`Routes::parallel_lanes`](crate::interface::Routes::parallel_lanes), with the bytes in its
     /// send queue. Concurrent calls spread over these.
     fn lane_loads(&self, _to: NodeId, _channel: ChannelId) -> Vec<(ConnectionId, usize)> {
         Vec::new()
     }
 
     /// Whether requests to this peer carry their remaining time: see
-    /// [`Routes::reads_timeouts`](crate::Routes::reads_timeouts).
+    /// [`Routes::reads_timeouts`](crate::interface::Routes::reads_timeouts).
     fn reads_timeouts(&self, _peer: NodeId) -> bool {
         false
     }
 
     /// Whether requests to this peer carry their trace context: see
-    /// [`Routes::reads_traces`](crate::Routes::reads_traces).
+    /// [`Routes::reads_traces`](crate::interface::Routes::reads_traces).
     fn reads_traces(&self, _peer: NodeId) -> bool {
         false
     }
@@ -231,7 +231,7 @@ pub trait CallDriver {
         None
     }
 
-    /// See [`Routes::awaits_session`](crate::Routes::awaits_session).
+    /// See [`Routes::awaits_session`](crate::interface::Routes::awaits_session).
     fn awaits_session(&self, _peer: NodeId) -> bool {
         false
     }
@@ -243,7 +243,7 @@ pub trait CallDriver {
         false
     }
 
-    /// See [`Routes::has_loss`](crate::Routes::has_loss).
+    /// See [`Routes::has_loss`](crate::interface::Routes::has_loss).
     fn has_loss(&self, _peer: NodeId, _destination: &Destination) -> bool {
         false
     }

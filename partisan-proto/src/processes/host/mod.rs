@@ -2,7 +2,7 @@
 //! resolution and graceful shutdown.
 //!
 //! Each is a value without locks or a clock, so all drivers behave alike. A single-threaded
-//! driver does not need them directly, because [`ProcessHost`](crate::process_host::ProcessHost)
+//! driver does not need them directly, because [`ProcessHost`](crate::driver::process_host::ProcessHost)
 //! combines them all. Items without a link below are documented only in the source.
 //!
 //! | item | decides |

@@ -70,7 +70,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// the whole shutdown. So a parent that blocks without its linked process should trap exits.
 /// Processes that stop concurrently get a shared lock in no defined order.
 ///
-/// Most drivers leave all this to [`ProcessHost::stop`](crate::process_host::ProcessHost::stop). One
+/// Most drivers leave all this to [`ProcessHost::stop`](crate::driver::process_host::ProcessHost::stop). One
 /// with its own host also needs hidden methods, and should follow that source. It calls
 /// [`Stop::with_supervisors`], and then [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
 /// It reports each exit with [`Stop::on_ended`] and [`Stop::on_unfinished_handler`], calls

@@ -12,7 +12,7 @@
 //! | the receiver exits | [`Admission::close`] |
 //! | after any of these | [`FlowControl::next_event`], for the node |
 //!
-//! On the sender's node, [`Routes::is_held`](crate::Routes::is_held) reports paused destinations.
+//! On the sender's node, [`Routes::is_held`](crate::interface::Routes::is_held) reports paused destinations.
 //! A [`Subscription`] is the mailbox of a subscriber to broadcasts.
 //!
 //! # Pause and resume instead of credits

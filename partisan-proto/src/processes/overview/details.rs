@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Detour, KeyedCalls, Overview};
-use crate::built_in::FULL_OVERVIEW;
+use crate::driver::built_in::FULL_OVERVIEW;
 use crate::types::{Failure, NodeId, write_whole};
 
 /// Statistics of the shards and servers of one kind on one node.
@@ -54,7 +54,7 @@ type Extension = (Vec<String>, Vec<Option<KeyedCalls>>);
 type Faults = Vec<(Vec<NodeId>, Vec<Detour>)>;
 
 impl Overview {
-    /// Encodes the reply of the function with this name: [`OVERVIEW`](crate::built_in::OVERVIEW) or
+    /// Encodes the reply of the function with this name: [`OVERVIEW`](crate::driver::built_in::OVERVIEW) or
     /// [`FULL_OVERVIEW`]; for drivers.
     ///
     /// # Errors

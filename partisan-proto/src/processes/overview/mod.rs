@@ -3,8 +3,8 @@
 //! An [`Overview`] holds totals, and lists of at most [`MAX_ROWS`] entries, so its size does not
 //! grow with the number of processes, topics or keys. The metrics, `ctl` and the live page of
 //! `partisan-tokio` are built from it. A single-threaded driver gets it from
-//! [`ProcessHost::overview`](crate::process_host::ProcessHost::overview). Other nodes request it
-//! with [`FULL_OVERVIEW`](crate::built_in::FULL_OVERVIEW), so its encoding is part of the wire
+//! [`ProcessHost::overview`](crate::driver::process_host::ProcessHost::overview). Other nodes request it
+//! with [`FULL_OVERVIEW`](crate::driver::built_in::FULL_OVERVIEW), so its encoding is part of the wire
 //! format.
 //!
 //! **Servers are inspected, not called.** The driver reads the state of each library server between

@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec;
 
 use super::*;
-use crate::built_in::{FULL_OVERVIEW, OVERVIEW};
+use crate::driver::built_in::{FULL_OVERVIEW, OVERVIEW};
 use crate::processes::groups::GroupCounts;
 use crate::processes::host::Directory;
 use crate::processes::mailbox::{Admission, FlowControl, Load, OVERFLOW_BYTES};

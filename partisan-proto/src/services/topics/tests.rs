@@ -196,7 +196,7 @@ fn a_lagging_subscriber_gets_copies_that_do_not_pin_the_whole_message() {
 #[test]
 fn a_node_is_skipped_after_seven_polls_without_progress() {
     let mut progress = Progress::default();
-    let lane = crate::ConnectionId::dialled(1);
+    let lane = crate::types::ConnectionId::dialled(1);
     let at = |millis| Instant::ZERO + Duration::from_millis(millis);
     let mut poll = |now, idle_since, when_full| {
         let lane = Some((lane, at(idle_since)));
@@ -716,15 +716,15 @@ fn reply(server: &mut Server, request: crate::types::ReplyTo) -> Option<TopicRep
 }
 
 /// A server with one connected node, that node, and the number of the call to it.
-fn connected() -> (Server, crate::Instance, u64) {
+fn connected() -> (Server, crate::types::Instance, u64) {
     let mut server = Solo::start(ServerProcess::new(TopicServer::default()));
     let spec = Arc::new(crate::connections::tests::net::spec(0, &crate::Config::default()));
-    let instance = crate::Instance { node: spec.id(), incarnation: Incarnation(1) };
+    let instance = crate::types::Instance { node: spec.id(), incarnation: Incarnation(1) };
     server.signal(Signal::NodeUp { instance, spec });
     server.signal(Signal::Members { number: 1, version: 1, members: Arc::new([]) });
     server.run();
     let number = server.take_effects().iter().rev().find_map(|effect| match effect {
-        Effect::Act(crate::ProcessAct::Call { number, .. }) => Some(*number),
+        Effect::Act(crate::interface::ProcessAct::Call { number, .. }) => Some(*number),
         _ => None,
     });
     (server, instance, number.unwrap())
@@ -778,7 +778,8 @@ fn a_subscription_waits_until_each_peer_confirms_has_no_topics_disconnects_or_ti
                 server.signal(Signal::Answer { number, result });
             }
             "is late" => server.advance(Duration::from_millis(100)),
-            _ => server.signal(Signal::NodeDown { instance, reason: crate::CloseReason::Broken }),
+            _ => server
+                .signal(Signal::NodeDown { instance, reason: crate::types::CloseReason::Broken }),
         }
         server.run();
 

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::activation::{Activation, Grain, Task};
 use super::server_name;
 use super::votes::{Denied, SLOTS, Slot, Votes};
-use crate::applications::kv::tree::hash;
 use crate::draw::mix;
+use crate::showcase::applications::kv::tree::hash;
 
 /// The maximum number of times that a request is forwarded.
 const MAX_HOPS: u8 = 4;

@@ -11,8 +11,8 @@ use partisan_proto::{Duration, NodeId, ProcessId};
 use super::activation::{Grain, Task};
 use super::server_name;
 use super::silo::{Silo, SiloCall, SiloOptions, SiloReply};
-use crate::applications::{Application, ask_all, broken, process, server_of};
 use crate::check::{Checker, Violation, ViolationKind, broadcast};
+use crate::showcase::applications::{Application, ask_all, broken, process, server_of};
 use crate::world::{Step, World, node_name};
 
 /// The number of identifiers. There are few, so that users often use the same one.

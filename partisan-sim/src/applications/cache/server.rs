@@ -14,7 +14,7 @@ use partisan_proto::{Broadcast, Duration, ExitReason, Instant, ProcessId, Proces
 use serde::{Deserialize, Serialize};
 
 use super::{handler_name, server_name};
-use crate::applications::process_name;
+use crate::showcase::applications::process_name;
 
 /// How long a cached value is used before it is read from the database again.
 pub const MAX_AGE: Duration = Duration::from_secs(30);

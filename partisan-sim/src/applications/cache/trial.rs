@@ -9,8 +9,8 @@ use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Config, Duration, Instant};
 
 use super::{Cache, CacheCall, CacheReply, Database, MAX_AGE, server_name};
-use crate::applications::{Application, ask_all, broken, groups, process, server_of};
 use crate::check::{Violation, ViolationKind, broadcast};
+use crate::showcase::applications::{Application, ask_all, broken, groups, process, server_of};
 use crate::world::World;
 
 /// The number of keys. There are few, so that users often read what others write.

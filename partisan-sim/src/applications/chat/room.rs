@@ -11,7 +11,7 @@ use partisan_proto::{Broadcast, Duration, ProcessId, Signal};
 use serde::{Deserialize, Serialize};
 
 use super::{handler_name, server_name};
-use crate::applications::kv::{Context, Dot};
+use crate::showcase::applications::kv::{Context, Dot};
 
 /// The maximum length of a line and of a nickname, in bytes.
 pub const MAX_TEXT: usize = 1_024;

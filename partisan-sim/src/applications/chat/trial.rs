@@ -9,8 +9,8 @@ use partisan_proto::{Config, Duration};
 
 use super::room::{ChatCall, ChatReply, Line, Room};
 use super::{handler_name, server_name};
-use crate::applications::kv::{Context, Dot};
-use crate::applications::{Application, agree, broken, process, server_of};
+use crate::showcase::applications::kv::{Context, Dot};
+use crate::showcase::applications::{Application, agree, broken, process, server_of};
 use crate::world::World;
 
 /// How long a user waits for a reply.

@@ -11,8 +11,8 @@ use super::object::{Context, Dot, Object};
 use super::replica::{Key, Limits, Refusal};
 use super::server::{Kv, KvCall, KvReply};
 use super::{handler_name, server_name};
-use crate::applications::{Application, agree, ask_all, broken, process, server_of};
 use crate::check::broadcast;
+use crate::showcase::applications::{Application, agree, ask_all, broken, process, server_of};
 use crate::world::World;
 
 /// The number of keys. There are few, so that users often use the same one.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::server::{Event, Router, RouterCall, Topic};
 use super::server_name;
-use crate::applications::process_name;
+use crate::showcase::applications::process_name;
 
 /// The maximum number of events that a listener stores. Beyond that the oldest are dropped and
 /// counted.

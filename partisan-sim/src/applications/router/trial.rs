@@ -10,8 +10,8 @@ use partisan_proto::{Action, Config, Duration, NodeId, Notification, ProcessId};
 use super::listener::{Heard, Listener};
 use super::server::{Event, Router, RouterCall, RouterReply, Session, Topic};
 use super::{channel, server_name};
-use crate::applications::{Application, broken, process, server_of};
 use crate::check::{Checker, Violation, ViolationKind};
+use crate::showcase::applications::{Application, broken, process, server_of};
 use crate::world::{Step, World};
 
 /// The number of topics. There are few, so that users often use the same one.

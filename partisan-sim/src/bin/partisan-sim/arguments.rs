@@ -11,10 +11,10 @@ use partisan_proto::config::{
     StrategyConfig, XBotConfig, duration_text,
 };
 use partisan_sim::draw::{Label, draw};
-use partisan_sim::paper::Paper;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::{Bootstrap, Load};
 use partisan_sim::run::{SettingsFile, quoted};
+use partisan_sim::showcase::paper::Paper;
 use partisan_sim::world::Filter;
 use partisan_sim::{Latency, Scenario, Story, Wire};
 

@@ -104,7 +104,7 @@ pub enum Work {
         /// have millions of sends.
         deed: Box<Deed<Aim>>,
     },
-    /// A simulated user of the [application](crate::applications) performs an operation.
+    /// A simulated user of the [application](crate::showcase::applications) performs an operation.
     Use {
         /// The node.
         node: usize,

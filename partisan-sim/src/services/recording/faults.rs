@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use partisan_proto::NodeId;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
-use partisan_tokio::{Disturbance, NodeActivity};
+use partisan_tokio::testing::{Disturbance, NodeActivity};
 
 use super::{Event, EventKind, Recording};
 use crate::picture::sequence::{Category, Condition};

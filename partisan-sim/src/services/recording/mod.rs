@@ -23,7 +23,8 @@ use std::time::Duration;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
 use partisan_proto::{NodeId, Notification};
-use partisan_tokio::{NetworkEvent, NodeActivity, NodeName, SimulatedNetwork};
+use partisan_tokio::NodeName;
+use partisan_tokio::testing::{NetworkEvent, NodeActivity, SimulatedNetwork};
 
 use self::calls::PendingCalls;
 use self::connections::Connections;

@@ -46,7 +46,7 @@
 //! A behavior's [`Report`]s become `tracing` events with the target `partisan::reports`: progress
 //! at the level `INFO`, warnings at `WARN`, errors at `ERROR`. A normal exit or a shutdown is never
 //! an error. Errors and warnings are also counted
-//! ([`NodeCounters::reported_errors`](crate::NodeCounters::reported_errors)).
+//! ([`NodeCounters::reported_errors`](crate::operations::NodeCounters::reported_errors)).
 //!
 //! | field | content |
 //! |---|---|

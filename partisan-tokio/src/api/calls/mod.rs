@@ -108,7 +108,7 @@ impl Node {
     /// one round trip and has exactly one outcome. Request and reply are serialized with postcard.
     ///
     /// A `GenServer` or any other behavior does not understand this request. For
-    /// `gen_server:call/3`, use [`Node::server`] and [`ServerHandle::call`](crate::ServerHandle::call).
+    /// `gen_server:call/3`, use [`Node::server`] and [`ServerHandle::call`](crate::behaviour::ServerHandle::call).
     ///
     /// The call waits, up to the timeout, for a member that is about to connect, for a lane that is
     /// being dialed, and for capacity if the lane applies backpressure. A server skips a request

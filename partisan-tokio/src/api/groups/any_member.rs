@@ -14,7 +14,8 @@ use partisan_proto::{ChannelId, CommandError};
 use super::Group;
 use crate::api::calls::{Method, decoded};
 use crate::api::pubsub::{Backend, PubSub};
-use crate::{CallOptions, Node, RequestError};
+use crate::calls::RequestError;
+use crate::{CallOptions, Node};
 
 /// Calls any one member of a group of servers with the protocol `P`, and fails over to another
 /// member whenever that is safe. [`Group::any`] returns it.

@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout};
 
 use super::{Group, GroupError, not_understood};
 use crate::api::pubsub::{Backend, Fake};
-use crate::{Input, Node, NodeId, SendError, SendOptions};
+use crate::process::Input;
+use crate::{Node, NodeId, SendError, SendOptions};
 
 impl Group {
     /// Like [`Group::send_with`], on the default channel and without a deadline. Returns the number

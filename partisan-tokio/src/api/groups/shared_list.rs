@@ -15,8 +15,10 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::coop;
 
 use super::{Group, GroupError, LARGE_GROUP};
+use crate::behaviour::ServerStartError;
+use crate::calls::RequestError;
 use crate::driver::services::{MemberList, NewFollower, NewFollowers};
-use crate::{Input, Process, RequestError, ServerStartError};
+use crate::process::{Input, Process};
 
 /// The delay after an update, for each member and each follower.
 const UPDATE_DELAY: Duration = Duration::from_nanos(500);

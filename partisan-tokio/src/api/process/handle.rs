@@ -520,7 +520,7 @@ impl Process {
 
     /// Subscribes to a handler's future broadcasts, which arrive as messages from their senders.
     /// If the mailbox is full, the broadcast is dropped and counted
-    /// ([`NodeCounters::unreceived`](crate::NodeCounters::unreceived)). The process learns of each
+    /// ([`NodeCounters::unreceived`](crate::operations::NodeCounters::unreceived)). The process learns of each
     /// loss by [`Signal::BroadcastsMissed`].
     ///
     /// # Errors
@@ -576,7 +576,7 @@ impl Process {
     /// mailboxes of [`Node::register`] share one namespace.
     ///
     /// # Errors
-    /// [`CommandError::NameTaken`](crate::CommandError::NameTaken); [`NodeError::Registered`] when
+    /// [`CommandError::NameTaken`](crate::membership::CommandError::NameTaken); [`NodeError::Registered`] when
     /// a mailbox has the name.
     pub async fn register(&self, name: ProcessName) -> Result<(), NodeError> {
         let serial = self.state.id.serial;

@@ -126,7 +126,9 @@ impl fmt::Debug for Request {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{CallOptions, LocalCluster, SpawnOptions};
+    use crate::CallOptions;
+    use crate::process::SpawnOptions;
+    use crate::testing::LocalCluster;
 
     /// Otherwise another thread could unblock the fast path once the signal is processed, and the
     /// process's next message would overtake the reply.

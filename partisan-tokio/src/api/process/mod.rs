@@ -32,7 +32,7 @@
 //! ```
 //!
 //! The same methods work across nodes. A [`ProcessId`] includes its node, so you can send it to
-//! other nodes, either directly in a message or as a [`Reference`](crate::Reference).
+//! other nodes, either directly in a message or as a [`Reference`](crate::process::Reference).
 //!
 //! **The mailbox** is one bounded queue for messages and requests. When it is full, it applies
 //! backpressure to the senders of messages, as a [`Mailbox`](crate::Mailbox) does, and requests
@@ -53,7 +53,7 @@
 //! current await point. When the node shuts down, it stops its processes in a defined
 //! [order](partisan_proto::driver::host::Stop), with [`ExitReason::Shutdown`]. Those that trap
 //! exits get a signal first, and are killed after
-//! [`DriverConfig::process_grace`](crate::DriverConfig::process_grace).
+//! [`DriverConfig::process_grace`](crate::settings::DriverConfig::process_grace).
 //!
 //! **Blocking work** must not run in the task of a process. Use
 //! [`spawn_blocking`](crate::behaviour::spawn_blocking) and await the result. If the process is
@@ -154,7 +154,7 @@ impl Node {
     /// the process runs, and you can find it only by name or with [`Node::processes`].
     ///
     /// # Errors
-    /// [`CommandError::TooManyProcesses`](crate::CommandError::TooManyProcesses), `TooManyLinks`, `Stopping`;
+    /// [`CommandError::TooManyProcesses`](crate::membership::CommandError::TooManyProcesses), `TooManyLinks`, `Stopping`;
     /// [`NodeError::Stopped`].
     pub async fn spawn<F, Fut>(&self, run: F) -> Result<ProcessId, NodeError>
     where
@@ -322,7 +322,7 @@ impl Node {
     ) -> Result<(), NodeError> {
         let serial = process.serial;
         if process != self.process_id(serial) {
-            return Err(crate::CommandError::NoSuchProcess(serial).into());
+            return Err(crate::membership::CommandError::NoSuchProcess(serial).into());
         }
         self.driver.operations.ask(|reply| Operation::Register(serial, name, reply)).await?
     }
@@ -330,7 +330,7 @@ impl Node {
     /// Unregisters a name (`unregister/1`). This may take effect even if the future is dropped.
     ///
     /// # Errors
-    /// [`CommandError::NameUnknown`](crate::CommandError::NameUnknown).
+    /// [`CommandError::NameUnknown`](crate::membership::CommandError::NameUnknown).
     pub async fn unregister(&self, name: ProcessName) -> Result<(), NodeError> {
         self.driver.operations.ask(|reply| Operation::Unregister(name, reply)).await?
     }

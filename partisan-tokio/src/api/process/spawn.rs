@@ -49,7 +49,7 @@ impl SpawnOptions {
     }
 
     /// Limits the mailbox to this many messages and bytes, each at least 1. The default limits are
-    /// [`DriverConfig::mailbox_messages`](crate::DriverConfig) and `mailbox_bytes`.
+    /// [`DriverConfig::mailbox_messages`](crate::settings::DriverConfig) and `mailbox_bytes`.
     #[must_use]
     pub fn mailbox(mut self, messages: usize, bytes: usize) -> Self {
         self.mailbox = Some((messages.max(1), bytes.max(1)));

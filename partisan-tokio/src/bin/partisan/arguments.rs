@@ -7,9 +7,11 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use partisan_proto::config::duration_text;
+use partisan_tokio::NodeName;
+use partisan_tokio::membership::{Address, Tag};
 use partisan_tokio::program::requests::{LogLevel, State};
 use partisan_tokio::program::{ManagerName, Provider};
-use partisan_tokio::{Address, ClusterName, NodeName, Tag};
+use partisan_tokio::settings::ClusterName;
 
 const EXIT_CODES: &str = "\
 Exit codes:

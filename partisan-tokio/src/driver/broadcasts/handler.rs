@@ -41,7 +41,7 @@ pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
 ///
 /// The node calls one method at a time; only exchanges run concurrently with other calls. A call
 /// fails if it panics or takes longer than
-/// [`DriverConfig::answer_deadline`](crate::DriverConfig::answer_deadline). The node keeps using
+/// [`DriverConfig::answer_deadline`](crate::settings::DriverConfig::answer_deadline). The node keeps using
 /// the store after a failure.
 ///
 /// A slow store applies backpressure, and a merge that fails or times out is retried. Messages that

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 use partisan_proto::config::BroadcastConfig;
 use partisan_proto::driver::mailbox::{Load, Subscription};
-use partisan_proto::interface::SubscriberState;
+use partisan_proto::driver::queues::SubscriberState;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{HandlerId, HandlerName, MessageId};
 use partisan_proto::wire::BroadcastMessage;

@@ -51,7 +51,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::{LocalCluster, SpawnOptions};
+    use crate::process::SpawnOptions;
+    use crate::testing::LocalCluster;
 
     /// Counts the yields in a burst, if each of them takes `delay`.
     fn yields(requests: usize, delay: Duration) -> usize {

@@ -114,8 +114,8 @@ mod tests {
     use partisan_proto::driver::queues::Share;
     use partisan_proto::wire::{self, FRAME_PREFIX, Frame, ReliableHeader};
 
-    use crate::LocalCluster;
     use crate::driver::connections::{Admit, Outgoing};
+    use crate::testing::LocalCluster;
 
     fn reliable(sequence: u64, text: &'static str, out: &mut Vec<u8>) {
         let (terms, destination) = Default::default();

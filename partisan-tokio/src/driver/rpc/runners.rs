@@ -167,7 +167,7 @@ mod tests {
     use tokio::sync::Barrier;
 
     use super::*;
-    use crate::LocalCluster;
+    use crate::testing::LocalCluster;
 
     const DEADLINE: Duration = Duration::from_secs(20);
 

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use super::*;
-use crate::SimulatedNetwork;
+use crate::testing::SimulatedNetwork;
 
 const HOUR: Duration = Duration::from_secs(3600);
 

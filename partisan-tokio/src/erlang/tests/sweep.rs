@@ -13,9 +13,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::*;
-use crate::SimulatedNetwork;
 use crate::io::Machine;
 use crate::io::network::stream::Listener;
+use crate::testing::SimulatedNetwork;
 use crate::types::sync::Mutex;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -20,7 +20,7 @@ const MAX_SYNC_LATENCY: Duration = Duration::from_millis(10);
 /// The files of the machine on which a node runs. [`Node::disk`](crate::Node::disk) returns it, and
 /// so does [`Settings::disk`](crate::Settings::disk) before the node starts.
 ///
-/// Usually this is the real file system. In a [`SimulatedNetwork`](crate::SimulatedNetwork) each
+/// Usually this is the real file system. In a [`SimulatedNetwork`](crate::testing::SimulatedNetwork) each
 /// node has its own disk, on which directories need not be created. When its machine crashes, some
 /// or all of the data written since the last sync is lost.
 ///

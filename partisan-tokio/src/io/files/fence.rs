@@ -96,7 +96,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::SimulatedNetwork;
+    use crate::testing::SimulatedNetwork;
 
     #[tokio::test]
     async fn the_token_is_monotonic_and_corruption_is_detected() {

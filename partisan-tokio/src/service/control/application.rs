@@ -10,8 +10,9 @@ use tokio::time::Instant;
 
 use super::overlay::name;
 use super::requests::{OverviewRow, ShardRow, ShardsRow};
-use crate::overview::{MAX_KINDS, Overview};
-use crate::{CallError, Failure, KeyedOptions, Node, NodeId, RequestError};
+use crate::calls::{Failure, RequestError};
+use crate::operations::overview::{MAX_KINDS, Overview};
+use crate::{CallError, KeyedOptions, Node, NodeId};
 
 /// How long to wait for another node's reply.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -154,8 +155,11 @@ mod tests {
     use partisan_proto::config::{ManagerConfig, OnDemandConfig, StaticConfig};
 
     use super::*;
+    use crate::Keyed;
     use crate::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
-    use crate::{Config, Keyed, LeaseOptions, LocalCluster};
+    use crate::leases::LeaseOptions;
+    use crate::settings::Config;
+    use crate::testing::LocalCluster;
 
     #[derive(Debug)]
     struct Room;

@@ -4,7 +4,8 @@ use partisan_proto::interface::advice_for_write;
 use partisan_proto::processes::groups::RosterEvent;
 use partisan_proto::types::CloseReason;
 
-use crate::{Node, NodeEvent, NodeId, NodeName, Notification};
+use crate::membership::Notification;
+use crate::{Node, NodeEvent, NodeId, NodeName};
 
 /// A human-readable description of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]

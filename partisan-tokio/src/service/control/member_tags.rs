@@ -7,8 +7,9 @@ use partisan_proto::processes::groups::RosterEvent;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 
 use crate::io::TaskKind;
+use crate::membership::{Member, Tag};
 use crate::types::sync::Mutex;
-use crate::{Member, Node, NodeId, Tag};
+use crate::{Node, NodeId};
 
 /// The tags that each member, and each node of the roster, was last known to have.
 #[derive(Clone, Debug, Default)]

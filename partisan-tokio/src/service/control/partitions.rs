@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 use super::overlay::names;
 use super::requests::PartitionRow;
-use crate::{Node, PartitionId};
+use crate::Node;
+use crate::testing::PartitionId;
 
 /// How often the node reminds the operator of active partitions.
 pub(crate) const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
@@ -130,7 +131,8 @@ pub(crate) async fn remind(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{DriverConfig, LocalCluster, SimulatedNetwork};
+    use crate::settings::DriverConfig;
+    use crate::testing::{LocalCluster, SimulatedNetwork};
 
     const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -160,7 +162,7 @@ mod tests {
 
         let injected = Instant::now();
         inject(node, &heal_deadlines, local_only, Some(Duration::from_millis(200))).await.unwrap();
-        let none = |view: &crate::View| view.partitions.is_empty();
+        let none = |view: &crate::membership::View| view.partitions.is_empty();
         node.wait_until(DEADLINE, |view| !none(view)).await.unwrap();
         node.wait_until(DEADLINE, none).await.unwrap();
         let lasted = injected.elapsed();

@@ -11,11 +11,10 @@ use super::requests::{
     State, TreeRow,
 };
 use super::{Host, application, overlay, partitions, processes};
+use crate::membership::{Address, CommandError, Tag};
+use crate::messaging::{ChannelId, SendReliable};
 use crate::service::text::time;
-use crate::{
-    Address, ChannelId, CommandError, Contact, GroupError, Node, NodeError, NodeName, SendOptions,
-    SendReliable, Tag,
-};
+use crate::{Contact, GroupError, Node, NodeError, NodeName, SendOptions};
 use partisan_proto::processes::groups::RosterEntry;
 
 /// How long to wait for the members to report their tags.
@@ -104,7 +103,7 @@ async fn members(Host { node, last_tags, .. }: &Host) -> Vec<MemberRow> {
         partitions.map(|(id, _)| id.to_string()).collect()
     };
 
-    let row = |(member, tags): (&crate::Member, Vec<Tag>)| MemberRow {
+    let row = |(member, tags): (&crate::membership::Member, Vec<Tag>)| MemberRow {
         name: member.spec.name().to_string(),
         addresses: member.spec.addresses().iter().map(Address::to_string).collect(),
         incarnation: member.incarnation.0,
@@ -228,7 +227,7 @@ fn counters(node: &Node) -> BTreeMap<String, u64> {
 
 async fn joins(node: &Node) -> Result<Vec<JoinRow>, String> {
     let joins = node.joins().await.map_err(|error| error.to_string())?;
-    let row = |join: crate::JoinInfo| {
+    let row = |join: crate::membership::JoinInfo| {
         let addresses = join.contact.addresses.iter().map(Address::to_string);
         let addresses: Vec<String> = addresses.collect();
         JoinRow {

@@ -5,14 +5,15 @@ use std::time::Duration;
 use partisan_proto::driver::call::{CallCounters, ServerKind};
 
 use super::requests::{CallRow, ProcessRow};
-use crate::{Node, NodeName, ProcessName, Reference};
+use crate::process::Reference;
+use crate::{Node, NodeName, ProcessName};
 
 /// How long to wait for another node's reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists a node's processes. A process that exits during the request is omitted.
 pub(super) async fn processes(node: &Node, of: &NodeName) -> Result<Vec<ProcessRow>, String> {
-    let to_text = |error: crate::RequestError| error.to_string();
+    let to_text = |error: crate::calls::RequestError| error.to_string();
     let mut rows = Vec::new();
     for process in node.processes_on(of.id(), REPLY_TIMEOUT).await.map_err(to_text)? {
         let Some(info) = node.process_info(process).await.map_err(to_text)? else { continue };

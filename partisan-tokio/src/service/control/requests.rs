@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::overview::{KeyedDetails, Overview, Role};
+use crate::operations::overview::{KeyedDetails, Overview, Role};
 
 /// The maximum size of a request in bytes, excluding its newline.
 #[cfg(unix)]

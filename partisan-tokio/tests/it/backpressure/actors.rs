@@ -10,10 +10,8 @@ use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::{CallError, ChannelId};
 use partisan_tokio::behaviour::supervisor::Strategy;
 use partisan_tokio::behaviour::{ChildSpec, ServerProcess, Supervisor};
-use partisan_tokio::{
-    CallOptions, ExitReason, Node, Process, ProcessId, ProcessName, SendOptions, Signal,
-    SpawnOptions,
-};
+use partisan_tokio::process::{Process, Signal, SpawnOptions};
+use partisan_tokio::{CallOptions, ExitReason, Node, ProcessId, ProcessName, SendOptions};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 
@@ -139,7 +137,9 @@ async fn an_actor_with_unbounded_pending_output_is_killed_and_reported() {
     watcher.send(actor, &()).await.unwrap();
 
     let down = soon(watcher.receive()).await.unwrap();
-    let partisan_tokio::Input::Signal(Signal::Down { reason, .. }) = down else { panic!() };
+    let partisan_tokio::process::Input::Signal(Signal::Down { reason, .. }) = down else {
+        panic!()
+    };
     assert_eq!((reason, node.counters().reported_errors), (ExitReason::SystemLimit, 1));
 }
 

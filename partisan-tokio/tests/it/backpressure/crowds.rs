@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use partisan_tokio::{Input, Node, Process, SpawnOptions, Topic, TopicEvent, WhenFull};
+use partisan_tokio::process::{Input, Process, SpawnOptions};
+use partisan_tokio::{Node, Topic, TopicEvent, WhenFull};
 use tokio::time::Instant;
 
 use crate::support::{me, pass, start_simulated};

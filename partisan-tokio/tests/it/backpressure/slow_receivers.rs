@@ -7,7 +7,9 @@ use crate::support::{
 };
 use futures_util::FutureExt;
 use partisan_proto::wire::Destination;
-use partisan_tokio::{DriverConfig, Mailbox, Node, SendOptions, SendReliable, Settings};
+use partisan_tokio::messaging::SendReliable;
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::{Mailbox, Node, SendOptions, Settings};
 
 /// How many messages a mailbox holds.
 const MAILBOX_CAPACITY: u64 = 16;
@@ -70,7 +72,7 @@ async fn a_thousand_full_mailboxes_do_not_delay_other_traffic() {
 
     let mut busy = b.register("busy").unwrap();
     b.register_function("double", |n: u32| async move { Ok::<_, ()>(2 * n) }).unwrap();
-    let mut heard = b.broadcasts("default", partisan_tokio::Overflow::Wait).unwrap();
+    let mut heard = b.broadcasts("default", partisan_tokio::messaging::Overflow::Wait).unwrap();
     for number in 0..100 {
         a.send(b.id(), &(number, vec![1_u8]), &to("busy")).await.unwrap();
         expect(&mut busy, number..number + 1).await;
@@ -114,7 +116,7 @@ async fn senders_continue_when_a_full_mailbox_is_dropped() {
 #[tokio::test(start_paused = true)]
 async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
     let (a, b) = simulated_pair().await;
-    let mut heard = b.broadcasts("default", partisan_tokio::Overflow::Wait).unwrap();
+    let mut heard = b.broadcasts("default", partisan_tokio::messaging::Overflow::Wait).unwrap();
     b.register_function("double", |n: u32| async move { Ok::<_, ()>(2 * n) }).unwrap();
 
     // Broadcast until backpressure blocks one. Calls must keep working meanwhile.

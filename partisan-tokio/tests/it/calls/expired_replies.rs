@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use partisan_tokio::DriverConfig;
+use partisan_tokio::settings::DriverConfig;
 use tokio::time::Instant;
 
 use crate::support::hung_client::HungClient;

@@ -13,11 +13,12 @@ use crate::support::{
     start_simulated,
 };
 use bytes::Bytes;
-use partisan_tokio::{
-    CallError, CallOptions, CommandError, DriverConfig, ExitReason, Failure, Input, Node,
-    NodeError, Process, ProcessId, Reference, ReplyTo, RequestCollection, RequestError,
-    SendOptions, Server, SimulatedNetwork, SpawnOptions,
-};
+use partisan_tokio::calls::{Failure, ReplyTo, RequestCollection, RequestError, Server};
+use partisan_tokio::membership::CommandError;
+use partisan_tokio::process::{Input, Process, Reference, SpawnOptions};
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{CallError, CallOptions, ExitReason, Node, NodeError, ProcessId, SendOptions};
 use tokio::sync::{Notify, mpsc};
 
 /// Replies to each request with its payload.
@@ -33,7 +34,7 @@ async fn echo(mut process: Process) {
 /// Spawns a process that never replies, and forwards its requests to the returned receiver.
 async fn spawn_silent_server(
     node: &Node,
-) -> (ProcessId, mpsc::UnboundedReceiver<partisan_tokio::Request>) {
+) -> (ProcessId, mpsc::UnboundedReceiver<partisan_tokio::process::Request>) {
     let (sender, received) = mpsc::unbounded_channel();
     let collect = |mut process: Process| async move {
         while let Some(input) = process.receive().await {
@@ -577,8 +578,10 @@ async fn a_half_open_connection_fires_monitors_and_fails_calls_once_on_both_side
         }
         for (watcher, target) in &mut watchers {
             match soon(watcher.receive()).await {
-                Some(Input::Signal(partisan_tokio::Signal::Down {
-                    target: of, reason, ..
+                Some(Input::Signal(partisan_tokio::process::Signal::Down {
+                    target: of,
+                    reason,
+                    ..
                 })) => {
                     assert_eq!((of, reason), ((*target).into(), ExitReason::NoConnection));
                 }

@@ -9,10 +9,11 @@ use crate::support::{
     simulated_pair_of, soon, start, trapping,
 };
 use bytes::Bytes;
-use partisan_tokio::{
-    CallError, CallOptions, CommandError, DriverConfig, ExitReason, Failure, Input, Node,
-    NodeError, Process, ProcessId, RequestError, Signal, SpawnOptions,
-};
+use partisan_tokio::calls::{Failure, RequestError};
+use partisan_tokio::membership::CommandError;
+use partisan_tokio::process::{Input, Process, Signal, SpawnOptions};
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::{CallError, CallOptions, ExitReason, Node, NodeError, ProcessId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 

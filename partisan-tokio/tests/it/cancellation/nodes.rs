@@ -1,6 +1,7 @@
 //! Starting nodes, and the names and monitors of a member of an Erlang cluster.
 
-use partisan_tokio::{Node, SimulatedNetwork, erlang};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Node, erlang};
 
 use super::{SETTLE, at_each_moment};
 use crate::support::{DEADLINE, in_network, pass, settings, soon};

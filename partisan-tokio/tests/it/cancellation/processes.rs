@@ -8,13 +8,11 @@ use std::time::Duration;
 use partisan_tokio::behaviour::gen_event::{Bus, EventManager};
 use partisan_tokio::behaviour::supervisor::Strategy;
 use partisan_tokio::behaviour::{
-    AsyncContext, AsyncServer, ChildSpec, Protocol, Supervisor, SupervisorProcess,
+    AsyncContext, AsyncServer, ChildSpec, Protocol, StartOptions, Supervisor, SupervisorProcess,
 };
 use partisan_tokio::messaging::StreamListener;
-use partisan_tokio::process::{MonitorOptions, NodeFilter};
-use partisan_tokio::{
-    CallOptions, ExitReason, Node, Process, ProcessId, Signal, SpawnOptions, StartOptions,
-};
+use partisan_tokio::process::{MonitorOptions, NodeFilter, Process, Signal, SpawnOptions};
+use partisan_tokio::{CallOptions, ExitReason, Node, ProcessId};
 
 use super::{SETTLE, at_each_moment, processes_of};
 use crate::support::{me, named, pass, signal, simulated_pair, soon, start_simulated, trapping};

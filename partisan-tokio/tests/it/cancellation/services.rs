@@ -1,7 +1,8 @@
 //! The first use of groups, topics, leases and keyed servers, and subscriptions to them.
 
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
-use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, Node, TopicEvent};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{Keyed, KeyedOptions, Node, TopicEvent};
 
 use super::{SETTLE, at_each_moment, processes_of};
 use crate::support::{me, pass, soon, start_simulated};

@@ -418,7 +418,8 @@ fn an_injected_partition_is_shown_and_resolved() {
 
 #[test]
 fn ctl_shows_the_processes_names_and_calls_of_any_node() {
-    use partisan_tokio::{Contact, Node, NodeName, ProcessName, Settings, SpawnOptions};
+    use partisan_tokio::process::SpawnOptions;
+    use partisan_tokio::{Contact, Node, NodeName, ProcessName, Settings};
     let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &[]);
     let contact = Contact::at(a.address().parse().unwrap());
@@ -433,7 +434,7 @@ fn ctl_shows_the_processes_names_and_calls_of_any_node() {
         let process = node.attach(options).await.unwrap();
         (node, process)
     });
-    let reference = partisan_tokio::Reference::from(process.id()).to_text(&library.name());
+    let reference = partisan_tokio::process::Reference::from(process.id()).to_text(&library.name());
     a.await_answer(&["whereis", "library", "store"], &reference);
     a.await_answer(&["processes", "library"], &format!("{reference}  store  0"));
     a.await_answer(&["processes"], "no processes");

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use crate::support::{DEADLINE, contact, reserved_address, settings, skip, soon};
 use bytes::Bytes;
-use partisan_tokio::{Address, Node, NodeEvent, Notification, SendOptions, Settings};
+use partisan_tokio::membership::{Address, Notification};
+use partisan_tokio::{Node, NodeEvent, SendOptions, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};

@@ -10,7 +10,9 @@ use partisan_proto::wire::{
     RelayFailure, RelayHeader, RelayId, RelayMessage, RelayNotice, RelayedFrame,
 };
 use partisan_proto::{Incarnation, NodeId};
-use partisan_tokio::{Node, Notification, Overflow, SendOptions};
+use partisan_tokio::membership::Notification;
+use partisan_tokio::messaging::Overflow;
+use partisan_tokio::{Node, SendOptions};
 
 /// Checks that the two nodes work as before, over the same session.
 async fn assert_unaffected(a: &Node, b: &Node) {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use partisan_proto::wire::{Frame, Hello};
-use partisan_tokio::{Node, Notification};
+use partisan_tokio::Node;
+use partisan_tokio::membership::Notification;
 
 use crate::support::{DEADLINE, RawPeer, contact, name, notified, settings, start};
 
@@ -56,7 +57,8 @@ async fn a_node_joins_despite_rejected_clients_that_stay_connected() {
 #[tokio::test]
 async fn a_health_probe_succeeds_despite_idle_http_connections() {
     use crate::support::{address, soon};
-    use partisan_tokio::{HttpOptions, NodeEvent};
+    use partisan_tokio::NodeEvent;
+    use partisan_tokio::operations::HttpOptions;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
 

@@ -4,8 +4,9 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use partisan_tokio::leases::LeaseStatus;
-use partisan_tokio::{HealthError, LeaseOptions, Node, Settings, StartError};
+use partisan_tokio::leases::{LeaseOptions, LeaseStatus};
+use partisan_tokio::operations::HealthError;
+use partisan_tokio::{Node, Settings, StartError};
 use tempfile::TempDir;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, advance};

@@ -1,7 +1,8 @@
 //! The channel of a kind of keyed servers, over loopback.
 
 use partisan_tokio::behaviour::ServerProcess;
-use partisan_tokio::{Keyed, KeyedError, KeyedOptions, LeaseOptions};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{Keyed, KeyedError, KeyedOptions};
 
 use super::Counter;
 use crate::support::{DEADLINE, pair, pair_of, settings, tcp_config};

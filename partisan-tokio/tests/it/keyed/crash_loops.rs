@@ -7,8 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use partisan_proto::processes::keyed::START_PAUSE;
+use partisan_tokio::calls::Failure;
+use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::prelude::*;
-use partisan_tokio::{Activation, ExitReason, Failure, KeyedError, LeaseOptions};
+use partisan_tokio::{Activation, ExitReason, KeyedError};
 use tokio::time::Instant;
 
 use crate::support::{DEADLINE, LONG_TIMEOUT, simulated_pair, start};

@@ -2,7 +2,8 @@
 
 use futures_util::future::try_join_all;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, NodeId};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{Keyed, KeyedOptions, NodeId};
 
 use crate::support::{DEADLINE, LONG_TIMEOUT, driver, joined, skip, soon};
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
-use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{Keyed, KeyedOptions};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::support::{DEADLINE, driver, joined};

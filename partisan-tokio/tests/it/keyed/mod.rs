@@ -14,10 +14,11 @@ use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, GenServer,
     Init, Messages, Never, Next, Protocol, ServerProcess, spawn_blocking,
 };
-use partisan_tokio::{
-    Activation, Config, ExitReason, Keyed, KeyedError, KeyedOptions, LeaseError, LeaseOptions,
-    LocalCluster, NodeId, Process, StopCause,
-};
+use partisan_tokio::leases::{LeaseError, LeaseOptions};
+use partisan_tokio::process::Process;
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Activation, ExitReason, Keyed, KeyedError, KeyedOptions, NodeId, StopCause};
 use tokio::sync::{Barrier, Mutex, mpsc};
 
 use crate::support::{

@@ -11,9 +11,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use partisan_proto::config::Secret;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
-use partisan_tokio::{
-    Activation, Config, Keyed, KeyedOptions, LeaseOptions, Node, NodeId, Settings,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::settings::Config;
+use partisan_tokio::{Activation, Keyed, KeyedOptions, Node, NodeId, Settings};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};

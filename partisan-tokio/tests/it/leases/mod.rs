@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use partisan_proto::processes::leases::{LEASE_SERVER, LeaseServer, MAX_LEASES};
-use partisan_tokio::{
-    Config, ExitReason, HealthError, LeaseError, LeaseLoss, LeaseOptions, Leases, LocalCluster,
-    Node, NodeName, Notification, ProcessId, ProcessName, SendOptions, SimulatedNetwork,
-};
+use partisan_tokio::leases::{LeaseError, LeaseLoss, LeaseOptions, Leases};
+use partisan_tokio::membership::Notification;
+use partisan_tokio::operations::HealthError;
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
+use partisan_tokio::{ExitReason, Node, NodeName, ProcessId, ProcessName, SendOptions};
 
 use crate::support::{
     DEADLINE, cluster_name, joined, notified, pass, simulated_driver, soon, tcp_config,
@@ -21,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const LENGTH: Duration = Duration::from_secs(3);
 
 async fn worker(node: &Node) -> ProcessId {
-    let wait = |mut process: partisan_tokio::Process| async move {
+    let wait = |mut process: partisan_tokio::process::Process| async move {
         while process.receive().await.is_some() {}
     };
     node.spawn(wait).await.unwrap()
@@ -291,7 +293,7 @@ async fn a_holder_keeps_its_lease_during_the_shutdown_grace_period_and_releases_
     let voters = Voters::start(5, 3).await;
     let node = voters.cluster.node(0);
     let last = voters.cluster.node(2);
-    let trapping = partisan_tokio::SpawnOptions::default().trap_exit();
+    let trapping = partisan_tokio::process::SpawnOptions::default().trap_exit();
     let mut holder = node.attach(trapping).await.unwrap();
     let id = holder.id();
     voters.leases[0].acquire("writer", id).await.unwrap();

@@ -5,7 +5,8 @@ use crate::support::{
     settings, skip, soon, start,
 };
 use partisan_test_features::skip_test;
-use partisan_tokio::{Address, Contact, Node, Notification, SendOptions, StartError};
+use partisan_tokio::membership::{Address, Notification};
+use partisan_tokio::{Contact, Node, SendOptions, StartError};
 
 #[tokio::test]
 async fn a_node_that_listens_on_all_interfaces_finds_an_address_to_advertise() {

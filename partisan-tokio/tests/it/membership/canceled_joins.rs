@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_tokio::{Contact, Node, SimulatedNetwork};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Contact, Node};
 
 use crate::support::{address, in_network, pass, settings};
 

@@ -7,10 +7,11 @@ use std::process::Command;
 use partisan_proto::config::HyParViewConfig;
 use partisan_test_features::skip_test;
 use partisan_tokio::discovery::{ContactFile, Discover, Discovering, Dns};
-use partisan_tokio::{
-    Contact, DiscoveryConfig, HealthError, Node, NodeEvent, Notification, Settings,
-    SimulatedNetwork, View,
-};
+use partisan_tokio::membership::{Notification, View};
+use partisan_tokio::operations::HealthError;
+use partisan_tokio::settings::DiscoveryConfig;
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Contact, Node, NodeEvent, Settings};
 
 use crate::support::dns::DnsServer;
 use crate::support::{

@@ -13,9 +13,10 @@ use partisan_proto::membership::{Manager, Views};
 use partisan_proto::types::{Instance, Ticket};
 use partisan_proto::wire::ControlMessage;
 use partisan_proto::{Command, Member, NodeSpec};
-use partisan_tokio::{
-    Config, CostOracle, Node, NodeId, Notification, Overflow, SendOptions, Settings, Tag,
-};
+use partisan_tokio::membership::{CostOracle, Notification, Tag};
+use partisan_tokio::messaging::Overflow;
+use partisan_tokio::settings::Config;
+use partisan_tokio::{Node, NodeId, SendOptions, Settings};
 
 #[tokio::test]
 async fn neighbors_are_reported_and_listed() {

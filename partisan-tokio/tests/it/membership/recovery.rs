@@ -8,7 +8,8 @@ use partisan_proto::Notification;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
 use partisan_proto::interface::DialError;
 use partisan_proto::types::{CloseReason, ClusterName, JoinError, Refusal};
-use partisan_tokio::{Address, Node, Settings};
+use partisan_tokio::membership::Address;
+use partisan_tokio::{Node, Settings};
 
 /// Small enough that each node is a neighbor of all others.
 const NODES: usize = 4;

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use crate::support::{DEADLINE, config, contact, name, settings, soon, start};
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_tokio::{Config, LocalCluster, Node, Settings, StartError};
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Node, Settings, StartError};
 
 fn file(directory: &Path, node: &str, extension: &str) -> PathBuf {
     directory.join(format!("membership-{}.{extension}", name(node).id()))

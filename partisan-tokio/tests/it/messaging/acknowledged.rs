@@ -5,10 +5,11 @@ use std::time::Duration;
 use crate::support::{DEADLINE, config, driver, pair_of, pass, settings, soon};
 use bytes::Bytes;
 use partisan_proto::{ChannelOptions, SendReliable};
-use partisan_tokio::{
-    ChannelName, Channels, CommandError, Destination, DriverConfig, LabelId, LabelName,
-    LocalCluster, Node, NodeError, SendError, SendOptions, Settings, SimulatedNetwork,
-};
+use partisan_tokio::membership::CommandError;
+use partisan_tokio::messaging::{Destination, LabelId, LabelName};
+use partisan_tokio::settings::{ChannelName, Channels, DriverConfig};
+use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
+use partisan_tokio::{Node, NodeError, SendError, SendOptions, Settings};
 
 fn label() -> LabelName {
     LabelName::new("talk").unwrap()
@@ -208,7 +209,7 @@ async fn ordered_messages_arrive_once_and_in_order_even_if_connections_are_lost(
 }
 
 async fn simulated_pair(network: &SimulatedNetwork) -> LocalCluster {
-    let mut config = partisan_tokio::Config::default();
+    let mut config = partisan_tokio::settings::Config::default();
     config.delivery.labels = vec![label()];
     let network = Some(network.clone());
     let driver = DriverConfig { network, mailbox_messages: 64, ..DriverConfig::default() };

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use partisan_tokio::{Message, RequestError, SelfDescribing, SendError, SendOptions};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::{Message, SelfDescribing, SendError, SendOptions};
 use serde::Serialize;
 use serde_json::json;
 

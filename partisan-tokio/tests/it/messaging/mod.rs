@@ -7,9 +7,9 @@ mod interposers;
 use crate::support::{DEADLINE, driver, joined, pair, pair_of, pair_with, settings, soon, start};
 use bytes::Bytes;
 use futures_util::FutureExt;
-use partisan_tokio::{
-    CommandError, DriverConfig, Message, Node, NodeError, SendError, SendOptions,
-};
+use partisan_tokio::membership::CommandError;
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::{Message, Node, NodeError, SendError, SendOptions};
 
 fn options() -> SendOptions {
     SendOptions::default()
@@ -156,7 +156,7 @@ async fn each_reason_why_a_message_cannot_be_sent_has_its_own_error() {
     let error = a.send(stranger, "x", &options()).await.unwrap_err();
     assert_eq!(error, CommandError::UnknownNode(stranger.id()).into());
 
-    let channel = partisan_tokio::ChannelId(9);
+    let channel = partisan_tokio::messaging::ChannelId(9);
     for to in [a.id(), b.id()] {
         let error = a.try_send(to, "x", &options().channel(channel)).unwrap_err();
         assert_eq!(error, CommandError::UnknownChannel(9).into());
@@ -215,7 +215,7 @@ async fn other_traffic_is_not_starved_on_a_lane_that_calls_saturate() {
     let (a, b) = (cluster.node(0), cluster.node(1));
     let server = b.spawn(|mut process| async move {
         while let Some(input) = process.receive().await {
-            if let partisan_tokio::Input::Request(request) = input {
+            if let partisan_tokio::process::Input::Request(request) = input {
                 _ = request.reply(&()).await;
             }
         }
@@ -228,11 +228,13 @@ async fn other_traffic_is_not_starved_on_a_lane_that_calls_saturate() {
     );
     let others = async {
         let mut named = b.register("named").unwrap();
-        let mut heard = b.broadcasts("default", partisan_tokio::Overflow::Wait).unwrap();
+        let mut heard = b.broadcasts("default", partisan_tokio::messaging::Overflow::Wait).unwrap();
         for _ in 0..3 {
             a.send(b.id(), &(), &options().destination("named").unwrap()).await.unwrap();
             a.broadcast("default", &()).await.unwrap();
-            a.send_reliable(partisan_tokio::SendReliable::new(b.id(), vec![0])).await.unwrap();
+            a.send_reliable(partisan_tokio::messaging::SendReliable::new(b.id(), vec![0]))
+                .await
+                .unwrap();
             assert!(named.recv().await.is_some() && heard.recv().await.is_some());
         }
     };

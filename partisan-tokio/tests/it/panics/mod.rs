@@ -29,7 +29,8 @@ mod tasks;
 mod values;
 mod vital;
 
-use partisan_tokio::{HealthError, Node, NodeError};
+use partisan_tokio::operations::HealthError;
+use partisan_tokio::{Node, NodeError};
 
 use crate::support::log::Log;
 use crate::support::{DEADLINE, soon};

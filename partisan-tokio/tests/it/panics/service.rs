@@ -4,7 +4,8 @@ use std::future::pending;
 use std::time::Duration;
 
 use partisan_proto::driver::host::panic_text;
-use partisan_tokio::{Node, Service, SimulatedNetwork};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Node, Service};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

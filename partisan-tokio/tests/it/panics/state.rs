@@ -5,7 +5,9 @@ use std::path::Path;
 use std::time::Instant;
 
 use partisan_proto::config::Secret;
-use partisan_tokio::{HealthError, LeaseOptions, Node};
+use partisan_tokio::Node;
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::operations::HealthError;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::support::log::Log;

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use partisan_tokio::calls::Failure;
+use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::prelude::*;
+use partisan_tokio::process::{Signal, SpawnOptions};
+use partisan_tokio::testing::SimulatedNetwork;
 use partisan_tokio::testing::interposition::{Passing, Verdict};
-use partisan_tokio::{
-    ExitReason, Failure, LeaseOptions, SendOptions, Signal, SimulatedNetwork, SpawnOptions,
-};
+use partisan_tokio::{ExitReason, SendOptions};
 
 use super::assert_works;
 use super::values::{TouchyStore, pair_with_store};

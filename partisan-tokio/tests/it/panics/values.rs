@@ -11,13 +11,14 @@ use partisan_proto::membership::Manager;
 use partisan_proto::types::{HandlerName, Instance, MessageId, Ticket};
 use partisan_proto::wire::{BroadcastMessage, ControlMessage};
 use partisan_proto::{Command, Member, NodeOptions};
+use partisan_tokio::calls::Failure;
 use partisan_tokio::discovery::{Discover, Discovering, DiscoveryError, Found};
+use partisan_tokio::messaging::{BroadcastHandler, HandlerError};
 use partisan_tokio::prelude::*;
+use partisan_tokio::process::Process;
+use partisan_tokio::testing::SimulatedNetwork;
 use partisan_tokio::testing::interposition::{Passing, Verdict};
-use partisan_tokio::{
-    BroadcastHandler, ExitReason, Failure, HandlerError, NodeId, Process, SendOptions,
-    SimulatedNetwork,
-};
+use partisan_tokio::{ExitReason, NodeId, SendOptions};
 use tokio::sync::mpsc;
 
 use super::{Bomb, assert_dies, assert_works};

@@ -18,11 +18,14 @@ use bytes::Bytes;
 use partisan_proto::Incarnation;
 use partisan_proto::processes::{self, Actor, ActorContext};
 use partisan_proto::types::{CloseReason, Serial};
-use partisan_tokio::{
-    AliasUntil, CallOptions, CommandError, DriverConfig, ExitReason, Input, Lane, MonitorOptions,
-    Node, NodeChange, NodeError, NodeFilter, Process, ProcessId, Reference, SendError, SendOptions,
-    Signal, SpawnOptions, Target,
+use partisan_tokio::calls::AliasUntil;
+use partisan_tokio::membership::CommandError;
+use partisan_tokio::messaging::{Lane, Target};
+use partisan_tokio::process::{
+    Input, MonitorOptions, NodeChange, NodeFilter, Process, Reference, Signal, SpawnOptions,
 };
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::{CallOptions, ExitReason, Node, NodeError, ProcessId, SendError, SendOptions};
 use tokio::sync::{mpsc, oneshot};
 
 /// The text of the next message.

@@ -5,8 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use partisan_tokio::ServerRef;
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol, ServerRef};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 

@@ -10,7 +10,9 @@ use partisan_proto::processes::behaviour::gen_event::{
 use partisan_proto::processes::behaviour::{
     Event, GenStatem, Initial, Protocol, Timeout, Transition,
 };
-use partisan_tokio::{ExitReason, Input, Process, ServerHandle, ServerRef};
+use partisan_tokio::ExitReason;
+use partisan_tokio::behaviour::{ServerHandle, ServerRef};
+use partisan_tokio::process::{Input, Process};
 use serde::{Deserialize, Serialize};
 
 /// A door that closes after a time.

@@ -17,10 +17,10 @@ use partisan_proto::processes::behaviour::{
     TraceEvent,
 };
 use partisan_proto::types::Serial;
-use partisan_tokio::{
-    CallError, ExitReason, Failure, Input, Node, ProcessId, RequestError, ServerHandle,
-    ServerStartError, StartOptions, StopError,
-};
+use partisan_tokio::behaviour::{ServerHandle, ServerStartError, StartOptions, StopError};
+use partisan_tokio::calls::{Failure, RequestError};
+use partisan_tokio::process::Input;
+use partisan_tokio::{CallError, ExitReason, Node, ProcessId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 

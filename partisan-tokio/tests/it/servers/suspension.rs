@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use partisan_tokio::ProcessId;
 use partisan_tokio::behaviour::{
     ActorContext, CallResult, Caller, GenServer, Next, Protocol, ServerRef, StartOptions,
 };
-use partisan_tokio::process::SpawnOptions;
-use partisan_tokio::{Input, ProcessId};
+use partisan_tokio::process::{Input, SpawnOptions};
 
 use crate::support::{me, pass, soon, start_simulated};
 

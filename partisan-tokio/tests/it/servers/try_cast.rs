@@ -1,7 +1,9 @@
 //! Casts from code that cannot await.
 
 use partisan_tokio::behaviour::{Messages, ServerRef};
-use partisan_tokio::{CommandError, NodeId, Process, SendError, SpawnOptions};
+use partisan_tokio::membership::CommandError;
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::{NodeId, SendError};
 
 use crate::support::{me, named, pair, soon, start_simulated};
 

@@ -14,10 +14,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use partisan_test_features::socket_dir;
-use partisan_tokio::{
-    HealthError, LeaseOptions, Service, ServiceError, ServiceOptions, Settings, SettingsFile,
-    SimulatedNetwork,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::operations::HealthError;
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Service, ServiceError, ServiceOptions, Settings, SettingsFile};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -252,7 +252,7 @@ async fn a_name_in_the_join_setting_is_listed_and_retried_until_it_resolves() {
 
     // Now the name resolves to all three nodes.
     network.set_resolver(|_, _| Some((1..=3).map(|last| [10, 0, 0, last].into()).collect()));
-    let has_both = |view: &partisan_tokio::View| {
+    let has_both = |view: &partisan_tokio::membership::View| {
         view.is_connected(b.node().id()) && view.is_connected(c.node().id())
     };
     node.wait_until(2 * DEADLINE, has_both).await.unwrap();

@@ -15,7 +15,8 @@ use partisan_proto::processes::behaviour::{
     ChildSpec, ServerProcess, Supervisor, SupervisorProcess,
 };
 use partisan_proto::types::Serial;
-use partisan_tokio::{ExitReason, ProcessId, ServerHandle, ServerStartError};
+use partisan_tokio::behaviour::{ServerHandle, ServerStartError};
+use partisan_tokio::{ExitReason, ProcessId};
 use tokio::sync::mpsc;
 
 /// A supervisor of the counters `first` and `second`, which starts `more` on request. Also returns

@@ -12,10 +12,9 @@ use partisan_proto::processes::behaviour::supervisor::{
 use partisan_proto::processes::behaviour::{
     ChildSpec, ServerProcess, Supervisor, SupervisorProcess,
 };
-use partisan_tokio::behaviour::spawn_place;
-use partisan_tokio::{
-    ExitReason, Node, Process, ProcessId, ServerHandle, ServerRef, SpawnOptions, StartOptions,
-};
+use partisan_tokio::behaviour::{ServerHandle, ServerRef, StartOptions, spawn_place};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::{ExitReason, Node, ProcessId};
 use tokio::sync::mpsc;
 
 /// Starts a supervisor that hosts counters. The initial count is the length of the arguments.

@@ -6,7 +6,8 @@ use partisan_tokio::behaviour::supervisor::{Shutdown, Strategy};
 use partisan_tokio::behaviour::{
     AsyncContext, AsyncServer, AsyncServerProcess, ChildSpec, Protocol, ServerHandle, Supervisor,
 };
-use partisan_tokio::{ExitReason, Node, Settings, SimulatedNetwork};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{ExitReason, Node, Settings};
 use tokio::time::Instant;
 
 use crate::support::{name, named, pass, simulated_driver};

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use partisan_tokio::behaviour::supervisor::{ChildError, Strategy};
 use partisan_tokio::behaviour::{ServerStartError, Supervisor, task_child};
-use partisan_tokio::{ExitReason, Node, Process, Signal};
+use partisan_tokio::process::{Process, Signal};
+use partisan_tokio::{ExitReason, Node};
 use tokio::sync::mpsc;
 
 use crate::support::{DEADLINE, named, pair, signal, simulated_pair, soon, start_simulated};

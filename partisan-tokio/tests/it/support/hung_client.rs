@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_tokio::{Input, Node, Settings, SimulatedNetwork};
+use partisan_tokio::process::Input;
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Node, Settings};
 
 use super::{in_network, me, name, pair_of};
 

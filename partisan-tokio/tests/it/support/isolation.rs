@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use partisan_test_features::raise_open_file_limit;
-use partisan_tokio::{ClusterName, Config, DriverConfig};
+use partisan_tokio::settings::{ClusterName, Config, DriverConfig};
 use socket2::{Domain, Socket, Type};
 
 /// A timeout that load does not make fire. A test that needs it to fire calls [`skip`].

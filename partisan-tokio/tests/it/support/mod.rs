@@ -15,12 +15,13 @@ use std::time::Duration;
 
 use partisan_proto::types::Epoch;
 use partisan_proto::wire::{self, Confirm, ControlMessage, Decoded, Frame, Hello};
+use partisan_tokio::calls::{Failure, RequestError};
+use partisan_tokio::membership::{Address, NodeSpec, Notification};
 use partisan_tokio::messaging::{Broadcast, Broadcasts, ReceivedBroadcast};
-use partisan_tokio::{
-    Address, CallError, Channels, Config, Contact, DriverConfig, ExitReason, Failure, Input,
-    LocalCluster, Node, NodeName, NodeSpec, Notification, Process, ProcessName, RequestError,
-    Settings, Signal, SimulatedNetwork, SpawnOptions,
-};
+use partisan_tokio::process::{Input, Process, Signal, SpawnOptions};
+use partisan_tokio::settings::{Channels, Config, DriverConfig};
+use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
+use partisan_tokio::{CallError, Contact, ExitReason, Node, NodeName, ProcessName, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -60,7 +61,7 @@ pub fn settings(text: &str) -> Settings {
 /// four lanes.
 pub fn config() -> Config {
     let options = partisan_proto::ChannelOptions::lanes(4);
-    let bulk = partisan_tokio::ChannelName::new("bulk").unwrap();
+    let bulk = partisan_tokio::settings::ChannelName::new("bulk").unwrap();
     let mut config = Config { channels: Channels::new([(bulk, options)]).unwrap(), ..tcp_config() };
     config.connections.retry_least = Duration::from_millis(50);
     config.connections.retry_most = Duration::from_millis(200);
@@ -184,7 +185,7 @@ pub async fn pass(span: Duration) {
 
 /// Waits for a matching notification.
 pub async fn notified(
-    events: &mut partisan_tokio::EventStream,
+    events: &mut partisan_tokio::membership::EventStream,
     wanted: impl Fn(&Notification) -> bool,
 ) -> Notification {
     soon(async {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use partisan_tokio::Address;
+use partisan_tokio::membership::Address;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};

@@ -4,11 +4,10 @@ use std::future::pending;
 use std::time::Duration;
 
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::overview::{MAX_ROWS, Overview};
-use partisan_tokio::{
-    Keyed, KeyedOptions, LeaseOptions, Node, Process, SendOptions, SpawnOptions, Subscriber,
-    WhenFull,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::operations::overview::{MAX_ROWS, Overview};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::{Keyed, KeyedOptions, Node, SendOptions, Subscriber, WhenFull};
 use serde_json::{Value, json};
 
 use super::exposition::Exposition;

@@ -13,7 +13,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_tokio::{HealthError, HttpOptions, HttpServer, Node, Overflow, SendOptions, Settings};
+use partisan_tokio::messaging::Overflow;
+use partisan_tokio::operations::{HealthError, HttpOptions, HttpServer};
+use partisan_tokio::{Node, SendOptions, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, Secret};
-use partisan_tokio::{EncryptionMode, Node};
+use partisan_tokio::Node;
+use partisan_tokio::settings::EncryptionMode;
 use serde_json::{Value, json};
 
 use super::{get, managed, serve};

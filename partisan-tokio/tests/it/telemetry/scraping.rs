@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use partisan_tokio::{Node, NodeEvent, SimulatedNetwork};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Node, NodeEvent};
 
 use super::{Exposition, ask, serve, status};
 use crate::support::{DEADLINE, address, contact, in_network, pass, settings};

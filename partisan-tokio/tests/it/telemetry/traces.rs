@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use partisan_proto::types::TraceParent;
 use partisan_tokio::behaviour::{
-    AsyncContext, AsyncServer, AsyncServerProcess, Protocol, interface,
+    AsyncContext, AsyncServer, AsyncServerProcess, Protocol, ServerRef, interface,
 };
-use partisan_tokio::{
-    DriverConfig, Keyed, KeyedOptions, LeaseOptions, LocalCluster, ServerRef, SimulatedNetwork,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
+use partisan_tokio::{Keyed, KeyedOptions};
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Dispatch, Event, Instrument, Metadata, Subscriber, info_span};

@@ -6,10 +6,9 @@ use partisan_proto::Incarnation;
 use partisan_proto::interface::DialError;
 use partisan_proto::types::{CloseReason, Refusal, TlsError};
 use partisan_proto::wire::{self, Decoded, Frame};
-use partisan_tokio::{
-    Address, Channels, Config, Contact, EventStream, Node, NodeEvent, Notification, SendOptions,
-    Settings, TlsConfig,
-};
+use partisan_tokio::membership::{Address, EventStream, Notification};
+use partisan_tokio::settings::{Channels, Config, TlsConfig};
+use partisan_tokio::{Contact, Node, NodeEvent, SendOptions, Settings};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -3,7 +3,8 @@
 use std::time::SystemTime;
 
 use partisan_proto::types::TlsError;
-use partisan_tokio::{Node, TlsConfig};
+use partisan_tokio::Node;
+use partisan_tokio::settings::TlsConfig;
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
 

@@ -8,9 +8,10 @@ use partisan_proto::config::Secret;
 use partisan_proto::interface::DialError;
 use partisan_proto::types::{CloseReason, Refusal};
 use partisan_proto::wire::{FEATURE_TLS, Frame, Hello};
-use partisan_tokio::{
-    Config, EncryptionMode, Node, Notification, Overflow, SendOptions, Settings, TlsConfig,
-};
+use partisan_tokio::membership::Notification;
+use partisan_tokio::messaging::Overflow;
+use partisan_tokio::settings::{Config, EncryptionMode, TlsConfig};
+use partisan_tokio::{Node, SendOptions, Settings};
 
 use crate::support::{
     DEADLINE, RawPeer, behind_proxy, config, contact, eventually, fully_connected, name,

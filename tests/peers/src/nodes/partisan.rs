@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_tokio::messaging::{Broadcast, Overflow};
 use partisan_tokio::partisan_proto::config::HandlerOptions;
+use partisan_tokio::process::{Input, Process, SpawnOptions};
 use partisan_tokio::{
-    Broadcast, CallOptions, Contact, Input, Node, NodeName, Overflow, Process, ProcessName,
-    SendOptions, Settings, SpawnOptions, TopicEvent, WhenFull,
+    CallOptions, Contact, Node, NodeName, ProcessName, SendOptions, Settings, TopicEvent, WhenFull,
 };
 
 use super::flow::round_robin;

@@ -24,7 +24,9 @@ use partisan_proto::processes::Actor;
 use partisan_proto::{Duration, NodeId};
 use partisan_sim::services::Sweep;
 use partisan_sim::tier;
-use partisan_tokio::{DriverConfig, Node, Process};
+use partisan_tokio::Node;
+use partisan_tokio::process::Process;
+use partisan_tokio::settings::DriverConfig;
 
 use self::overlays::Overlay;
 use self::scripted::{Log, Scripted, name};
@@ -263,7 +265,7 @@ async fn on_tokio(
     let log = Log::default();
     let case = make(nodes.each_ref().map(Node::id), &log);
     for (node, text, actor) in case.processes {
-        let options = partisan_tokio::SpawnOptions::default().name(name(text));
+        let options = partisan_tokio::process::SpawnOptions::default().name(name(text));
         nodes[node].spawn_actor_with(options, actor).await?;
     }
 

@@ -12,7 +12,9 @@ use partisan_proto::types::Tag;
 use partisan_proto::{Config, Contact, Duration, NodeName};
 use partisan_sim::{World, WorldOptions};
 use partisan_tests::tcp_config;
-use partisan_tokio::{DriverConfig, Node, Settings, View};
+use partisan_tokio::membership::View;
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::{Node, Settings};
 
 use super::{DEADLINE, cases};
 use crate::membership::custom_overlay::star::Star;

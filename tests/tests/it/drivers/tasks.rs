@@ -5,10 +5,11 @@ use std::error::Error;
 
 use partisan_sim::services::Sweep;
 use partisan_sim::tier;
-use partisan_tokio::{
-    CallOptions, Config, Contact, DriverConfig, Input, LeaseError, LeaseOptions, Node, SendOptions,
-    SendReliable, Settings, SpawnOptions,
-};
+use partisan_tokio::leases::{LeaseError, LeaseOptions};
+use partisan_tokio::messaging::SendReliable;
+use partisan_tokio::process::{Input, SpawnOptions};
+use partisan_tokio::settings::{Config, DriverConfig};
+use partisan_tokio::{CallOptions, Contact, Node, SendOptions, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 

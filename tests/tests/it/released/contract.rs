@@ -41,20 +41,24 @@ mod tokio;
 
 use bytes::Bytes;
 use partisan_proto::config::StaticPeer;
-use partisan_proto::interface::{Call, Lane, Server, SpawnOptions};
+use partisan_proto::interface::{Call, Delivery, Lane, Server, Snapshot, SpawnOptions};
 use partisan_proto::processes::Input;
 use partisan_proto::processes::behaviour::gen_server::GenServer;
 use partisan_proto::processes::behaviour::gen_statem::{self, GenStatem, Timeout};
 use partisan_proto::processes::behaviour::{Info, StoreQuestion};
-use partisan_proto::types::{MonitorId, ReplyTo, RequestId, TimerId};
+use partisan_proto::types::{
+    HandlerId, Host, Instance, MessageId, MonitorId, Reference, ReplyTo, RequestId, Serial, Target,
+    TimerId,
+};
 use partisan_proto::wire::{Destination, Entry, Presence};
 use partisan_proto::{
-    Action, Address, Broadcast, ChannelId, Contact, Delivery, ExitReason, HandlerId, Host,
-    Incarnation, Instance, Member, MessageId, NodeId, NodeOptions, ProcessId, Reference, Send,
-    SendReliable, Serial, Snapshot, Target,
+    Action, Address, Broadcast, ChannelId, Contact, ExitReason, Incarnation, Member, NodeId,
+    NodeOptions, ProcessId, Send, SendReliable,
 };
-use partisan_sim::applications::actors::SiloOptions;
-use partisan_tokio::{Config, DriverConfig, NodeChange, Settings};
+use partisan_sim::showcase::applications::actors::SiloOptions;
+use partisan_tokio::Settings;
+use partisan_tokio::process::NodeChange;
+use partisan_tokio::settings::{Config, DriverConfig};
 
 /// A driver must carry out every action, so it would miss a new one.
 fn act(action: Action) -> &'static str {
@@ -105,14 +109,15 @@ fn told<M: GenStatem>(input: Input, info: Info, event: gen_statem::Event<M>, sto
 
 /// The events of other nodes and processes.
 fn heard(
-    broadcast: partisan_tokio::Broadcast,
+    broadcast: partisan_tokio::messaging::Broadcast,
     change: NodeChange,
     reason: ExitReason,
     reference: Reference,
     target: Target,
 ) {
     match broadcast {
-        partisan_tokio::Broadcast::Message(_) | partisan_tokio::Broadcast::Missed(_) => {}
+        partisan_tokio::messaging::Broadcast::Message(_)
+        | partisan_tokio::messaging::Broadcast::Missed(_) => {}
     }
     match change {
         NodeChange::Up { instance: _, spec: _ } => {}

@@ -12,16 +12,17 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use hmac::{Hmac, KeyInit, Mac};
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, Secret};
+use partisan_proto::driver::host::Service;
+use partisan_proto::driver::process_host::{HostEvent, HostOptions, ProcessHost};
 use partisan_proto::interface::SpawnOptions;
-use partisan_proto::process_host::{HostEvent, HostOptions, ProcessHost};
 use partisan_proto::processes::behaviour::ServerProcess;
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::keyed::{KeyRouter, KeyedOptions};
 use partisan_proto::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
+use partisan_proto::types::{ConnectionId, Ticket};
 use partisan_proto::wire::{Confirm, ControlMessage, Decoded, Frame, Hello, ServerAt, decode};
 use partisan_proto::{
-    Action, Command, Config, ConnectionId, Contact, Duration, Event, Incarnation, Instant, Node,
-    NodeOptions, NodeSpec, Notification, Outbox, Ticket,
+    Action, Command, Config, Contact, Duration, Event, Incarnation, Instant, Node, NodeOptions,
+    NodeSpec, Notification, Outbox,
 };
 use sha2::Sha256;
 

@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use std::fs;
 
 use bytes::Bytes;
-use partisan_proto::interface::{Lane, Signal};
+use partisan_proto::interface::{Lane, ProcessAct, Signal};
 use partisan_proto::processes::behaviour::supervisor::{
     Answer, Ask, Child, ChildCount, ChildInfo, ChildKind, Restart, Shutdown, Supervisor,
 };
@@ -24,10 +24,8 @@ use partisan_proto::processes::leases::{
 };
 use partisan_proto::processes::streams::{IncomingStream, OutgoingStream, Piece, Progress};
 use partisan_proto::processes::{Actor, ActorContext, Effect, Input, Solo};
-use partisan_proto::types::{ProcessName, read_whole, write_whole};
-use partisan_proto::{
-    Duration, ExitReason, Incarnation, Instant, NodeId, ProcessAct, ProcessId, Serial,
-};
+use partisan_proto::types::{ProcessName, Serial, read_whole, write_whole};
+use partisan_proto::{Duration, ExitReason, Incarnation, Instant, NodeId, ProcessId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -12,11 +12,12 @@ use partisan_proto::config::{
     StaticPeer, StrategyConfig,
 };
 use partisan_proto::endpoint::{Endpoint, EndpointOptions};
-use partisan_proto::{
-    Config, Incarnation, Instant, Node, NodeId, NodeOptions, NodeSpec, Outbox, Snapshot, Tag,
-};
+use partisan_proto::interface::Snapshot;
+use partisan_proto::types::Tag;
+use partisan_proto::{Config, Incarnation, Instant, Node, NodeId, NodeOptions, NodeSpec, Outbox};
 use partisan_tests::tcp_config;
-use partisan_tokio::{LeaseOptions, NodeName, Settings};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{NodeName, Settings};
 
 use super::release;
 

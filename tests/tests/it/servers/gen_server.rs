@@ -9,10 +9,9 @@ use partisan_proto::processes::behaviour::{
 use partisan_proto::processes::{ActorContext, Solo};
 use partisan_proto::types::{CallError, Failure, Target};
 use partisan_proto::{ExitReason, ProcessName};
-use partisan_tokio::{
-    CallOptions, Node, NodeName, RequestError, ServerHandle, ServerStartError, Settings,
-    StartOptions, StopError,
-};
+use partisan_tokio::behaviour::{ServerHandle, ServerStartError, StartOptions, StopError};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::{CallOptions, Node, NodeName, Settings};
 use serde::{Deserialize, Serialize};
 
 use super::term::Term;

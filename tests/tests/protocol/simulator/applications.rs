@@ -8,14 +8,14 @@ use std::sync::Arc;
 use partisan_proto::processes::behaviour::{ServerProcess, ServerRef};
 use partisan_proto::wire::{BroadcastMessage, Frame};
 use partisan_proto::{Config, Duration};
-use partisan_sim::applications::actors::SiloOptions;
-use partisan_sim::applications::{
-    Application, actors, cache, chat, groups, kv, leases, process, router, server_of, streams,
-};
 use partisan_sim::check::ViolationKind;
 use partisan_sim::draw::{Label, draw};
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::{Bootstrap, Load, Work};
+use partisan_sim::showcase::applications::actors::SiloOptions;
+use partisan_sim::showcase::applications::{
+    Application, actors, cache, chat, groups, kv, leases, process, router, server_of, streams,
+};
 use partisan_sim::world::node_name;
 use partisan_sim::{InFlight, Scenario, Verdict, World, WorldOptions};
 

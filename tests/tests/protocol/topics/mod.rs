@@ -27,10 +27,10 @@ use partisan_proto::wire::Frame;
 use partisan_proto::{
     Broadcast, ChannelId, Duration, ExitReason, Instant, ProcessId, ProcessName, Signal,
 };
-use partisan_sim::applications::{Application, ask_all, broken, groups, process};
 use partisan_sim::check::broadcast;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;
+use partisan_sim::showcase::applications::{Application, ask_all, broken, groups, process};
 use partisan_sim::{InFlight, Restart, Scenario, Verdict, World, WorldOptions};
 
 use crate::setup::{count_frames, drop_frames};

@@ -7,8 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use partisan_proto::types::HandlerName;
-use partisan_tokio::messaging::Broadcast;
-use partisan_tokio::{Config, Node, Overflow, ProcessId, SendOptions, SpawnOptions};
+use partisan_tokio::messaging::{Broadcast, Overflow};
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::settings::Config;
+use partisan_tokio::{Node, ProcessId, SendOptions};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 

@@ -9,11 +9,12 @@ use partisan_proto::config::{ManagerConfig, StaticConfig};
 use partisan_proto::processes::{self, Actor, ActorContext};
 use partisan_proto::wire::Destination;
 use partisan_sim::services::Simulation;
-use partisan_tokio::messaging::Broadcast;
-use partisan_tokio::{
-    Config, DriverConfig, Input, Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, Overflow,
-    ProcessId, ProcessName, SendOptions, SendReliable, SpawnOptions,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::messaging::{Broadcast, Overflow, SendReliable};
+use partisan_tokio::process::{Input, SpawnOptions};
+use partisan_tokio::settings::{Config, DriverConfig};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Keyed, KeyedOptions, Node, ProcessId, ProcessName, SendOptions};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 

@@ -6,9 +6,9 @@ use futures_util::future::try_join_all;
 use partisan_proto::CommandError;
 use partisan_sim::services::Simulation;
 use partisan_tokio::messaging::SendReliable;
-use partisan_tokio::{
-    CallOptions, Input, LocalCluster, Node, Process, SendError, SendOptions, Settings,
-};
+use partisan_tokio::process::{Input, Process};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{CallOptions, Node, SendError, SendOptions, Settings};
 use tokio::time::{Duration, Instant, sleep_until};
 
 use super::run;

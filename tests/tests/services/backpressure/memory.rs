@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use partisan_proto::wire::Destination;
-use partisan_tokio::{Overflow, ProcessName, SendOptions, SendReliable, SpawnOptions};
+use partisan_tokio::messaging::{Overflow, SendReliable};
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::{ProcessName, SendOptions};
 use tokio::io::AsyncWriteExt;
 
 use super::{pair, run};

@@ -12,7 +12,9 @@ mod yielding;
 
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{DriverConfig, LocalCluster, Node};
+use partisan_tokio::Node;
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::testing::LocalCluster;
 
 use crate::support::{MINUTE, Outcome};
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 use partisan_proto::types::planted::Bug;
 use partisan_sim::services::{FailureKind, Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{DriverConfig, LocalCluster, SendOptions};
+use partisan_tokio::SendOptions;
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::testing::LocalCluster;
 use tokio::time::timeout;
 
 use crate::support::{MINUTE, Outcome, pass};

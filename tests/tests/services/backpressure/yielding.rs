@@ -5,10 +5,9 @@ use std::pin::pin;
 use std::task::Poll;
 
 use bytes::Bytes;
-use partisan_tokio::{
-    ExitReason, Input, Node, NodeId, Overflow, ProcessName, SendOptions, SendReliable,
-    SpawnOptions, StreamError, StreamReader, StreamWriter,
-};
+use partisan_tokio::messaging::{Overflow, SendReliable, StreamError, StreamReader, StreamWriter};
+use partisan_tokio::process::{Input, SpawnOptions};
+use partisan_tokio::{ExitReason, Node, NodeId, ProcessName, SendOptions};
 use tokio::io::AsyncWriteExt;
 
 use super::{pair, run};

@@ -6,7 +6,9 @@ use std::time::Duration;
 use partisan_proto::Config;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{LocalCluster, Node, Process, SpawnOptions};
+use partisan_tokio::Node;
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::testing::LocalCluster;
 use tokio::time::{Instant, timeout};
 
 use crate::support::{HOUR, MINUTE, Outcome, SECOND, ms, pass, start_unjoined};

@@ -9,7 +9,10 @@ use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
 use partisan_proto::{ChannelOptions, Channels};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{Broadcast, Config, LocalCluster, Node, Overflow};
+use partisan_tokio::Node;
+use partisan_tokio::messaging::{Broadcast, Overflow};
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::LocalCluster;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use partisan_proto::config::HyParViewConfig;
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_tokio::Config;
+use partisan_tokio::settings::Config;
 
 use crate::support::{MINUTE, Outcome, SECOND, cluster, join_as_tree, ms, pass, start_unjoined};
 

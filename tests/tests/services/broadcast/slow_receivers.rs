@@ -13,7 +13,10 @@ use partisan_proto::wire::BroadcastMessage;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::messaging::{Broadcast, BroadcastHandler, HandlerError, Overflow};
-use partisan_tokio::{Config, DriverConfig, Input, LocalCluster, Node, Settings, Signal};
+use partisan_tokio::process::{Input, Signal};
+use partisan_tokio::settings::{Config, DriverConfig};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Node, Settings};
 use tokio::time::Instant;
 
 use crate::support::{MINUTE, Outcome, SECOND, cluster, ms, name, pass};
@@ -270,7 +273,7 @@ fn a_node_with_a_small_frame_limit_and_a_backlog_loses_only_the_large_messages()
 }
 
 /// Counts the inputs of a process, which starts to read after `nap`.
-fn count_inputs(mut process: partisan_tokio::Process, nap: Duration) -> Arc<Tally> {
+fn count_inputs(mut process: partisan_tokio::process::Process, nap: Duration) -> Arc<Tally> {
     let tally = Arc::<Tally>::default();
     let counts = Arc::clone(&tally);
     tokio::spawn(async move {

@@ -16,7 +16,9 @@ use partisan_sim::draw::{Label, Stream};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::messaging::{BroadcastHandler, HandlerError};
-use partisan_tokio::{Config, Contact, LocalCluster, Node};
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Contact, Node};
 use tokio::time::Instant;
 
 use crate::support::{

@@ -4,7 +4,8 @@ use futures_util::FutureExt;
 use partisan_proto::processes::groups::MemberChange;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{Node, Process, Service, ServiceOptions, Settings, SpawnOptions};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::{Node, Service, ServiceOptions, Settings};
 
 use crate::support::managers::{MANAGERS, Manager};
 use crate::support::{HOUR, MINUTE, Outcome, SECOND, id, ms, name, pass};

@@ -14,7 +14,8 @@ use partisan_proto::{CommandError, Contact, ExitReason, ProcessId, ProcessName};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, interface};
-use partisan_tokio::{AnyMember, Node, RequestError, Settings};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::{AnyMember, Node, Settings};
 use tokio::time::Instant;
 
 use crate::support::managers::{MANAGERS, Manager, SERVERS};

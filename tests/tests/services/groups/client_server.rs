@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{NetworkEvent, Node, Process, ProcessId, Settings, SpawnOptions};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::testing::NetworkEvent;
+use partisan_tokio::{Node, ProcessId, Settings};
 use tokio::sync::watch;
 
 use crate::support::{MINUTE, Outcome, SECOND, contact, name, pass};

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::SpawnOptions;
+use partisan_tokio::process::SpawnOptions;
 
 use crate::support::{Outcome, SECOND, cluster, idle, pass};
 

@@ -11,7 +11,8 @@ use partisan_proto::processes::groups::{GroupServer, NAME_PATIENCE};
 use partisan_proto::types::CallError;
 use partisan_proto::{Config, Contact};
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_tokio::{GroupError, LocalCluster, Node};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{GroupError, Node};
 use tokio::time::Instant;
 
 use crate::support::{HOUR, MINUTE, Outcome, SECOND, idle, ms, pass, start_unjoined};

@@ -11,8 +11,9 @@ use partisan_proto::processes::behaviour::AsyncServerProcess;
 use partisan_proto::processes::client;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
+use partisan_tokio::calls::RequestError;
 use partisan_tokio::prelude::*;
-use partisan_tokio::{AnyMember, ProcessId, RequestError};
+use partisan_tokio::{AnyMember, ProcessId};
 use tokio::time::{Instant, timeout};
 
 use crate::support::managers::{MANAGERS, Manager};

@@ -11,7 +11,8 @@ use partisan_proto::processes::groups::MemberChange;
 use partisan_sim::draw::{Label, Stream};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{Node, Process, Settings, SpawnOptions};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::{Node, Settings};
 use tokio::time::{Instant, timeout};
 
 use crate::support::{HOUR, MINUTE, Outcome, SECOND, contact, id, ms, name, pass};

@@ -8,7 +8,9 @@ use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
 use partisan_proto::processes::groups::NAME_PATIENCE;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{GroupError, LocalCluster, Node, Process, SpawnOptions};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{GroupError, Node};
 use tokio::time::Instant;
 
 use crate::support::{HOUR, MINUTE, Outcome, SECOND, count_bytes, ms, pass, start_unjoined};

@@ -1,7 +1,9 @@
 //! Group messages while a member is stalled, has left or is dead.
 
 use partisan_proto::config::{ManagerConfig, OnDemandConfig, StaticConfig};
-use partisan_tokio::{Config, Group, Node, Process, SendOptions, SpawnOptions};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::settings::Config;
+use partisan_tokio::{Group, Node, SendOptions};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 

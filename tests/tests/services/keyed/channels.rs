@@ -7,9 +7,10 @@ use futures_util::future::join_all;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
-use partisan_tokio::{
-    ChannelId, Keyed, KeyedError, KeyedOptions, LeaseOptions, LocalCluster, Settings,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::messaging::ChannelId;
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Keyed, KeyedError, KeyedOptions, Settings};
 use tokio::time::Instant;
 
 use crate::support::{Outcome, SECOND, cluster_with, ms, pass};

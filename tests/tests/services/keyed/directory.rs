@@ -7,9 +7,11 @@ use futures_util::future::{join_all, try_join_all};
 use partisan_proto::config::{ManagerConfig, StaticConfig};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{
-    Config, Keyed, KeyedOptions, LeaseOptions, Node, NodeId, Process, Settings, SpawnOptions, View,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::membership::View;
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::settings::Config;
+use partisan_tokio::{Keyed, KeyedOptions, Node, NodeId, Settings};
 
 use crate::support::{Constant, MINUTE, Outcome, SECOND, contact, name, pass, start_unjoined};
 

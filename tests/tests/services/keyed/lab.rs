@@ -10,9 +10,9 @@ use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, GenServer,
     Next, Protocol, ServerProcess, ServerRef,
 };
+use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::{
-    Activation, ExitReason, Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, NodeId, Settings,
-    StopCause,
+    Activation, ExitReason, Keyed, KeyedError, KeyedOptions, Node, NodeId, Settings, StopCause,
 };
 use serde::{Deserialize, Serialize};
 

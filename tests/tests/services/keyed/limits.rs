@@ -7,10 +7,9 @@ use partisan_proto::{Config, Notification};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
-use partisan_tokio::{
-    Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, NodeEvent, NodeId, ProcessId,
-    SpawnOptions, Topic,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::{Keyed, KeyedError, KeyedOptions, Node, NodeEvent, NodeId, ProcessId, Topic};
 
 use crate::support::{MINUTE, Outcome, join_as_tree, ms, partial_view, pass, start_unjoined};
 

@@ -7,7 +7,8 @@ use futures_util::future::join_all;
 use partisan_proto::types::Failure;
 use partisan_sim::services::Simulation;
 use partisan_tokio::behaviour::{Protocol, ServerProcess};
-use partisan_tokio::{ExitReason, Keyed, KeyedError, KeyedOptions, LeaseOptions, StopCause};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{ExitReason, Keyed, KeyedError, KeyedOptions, StopCause};
 use tokio::join;
 use tokio::time::Instant;
 

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use partisan_sim::services::Simulation;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::{
-    Activation, Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, NodeId, Settings,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{Activation, Keyed, KeyedError, KeyedOptions, Node, NodeId, Settings};
 use tokio::time::Instant;
 
 use crate::support::{Outcome, contact, name, pass};

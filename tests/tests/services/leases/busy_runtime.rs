@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, SpawnOptions};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::{Keyed, KeyedOptions};
 
 use crate::support::{Constant, MINUTE, Outcome, cluster};
 

@@ -6,10 +6,9 @@ use std::time::Duration;
 use partisan_proto::processes::leases::LEASE_SERVER;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{
-    Activation, ExitReason, Keyed, KeyedOptions, Lease, LeaseError, LeaseOptions, Leases,
-    LocalCluster, Node, NodeId, ProcessName,
-};
+use partisan_tokio::leases::{Lease, LeaseError, LeaseOptions, Leases};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Activation, ExitReason, Keyed, KeyedOptions, Node, NodeId, ProcessName};
 
 use crate::support::{Constant, MILLISECOND, MINUTE, SECOND, cluster, idle, pass, set_clock_back};
 

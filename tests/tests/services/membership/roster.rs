@@ -11,8 +11,8 @@ use futures_util::future::join_all;
 use partisan_proto::Config;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::membership::RosterEvent;
-use partisan_tokio::{GroupError, Tag};
+use partisan_tokio::GroupError;
+use partisan_tokio::membership::{RosterEvent, Tag};
 use tokio::time::Instant;
 
 use self::deployment::Deployment;

@@ -8,7 +8,8 @@ use futures_util::future::join_all;
 use partisan_sim::services::Simulation;
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
-use partisan_tokio::{Keyed, KeyedError, KeyedOptions, LeaseOptions};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{Keyed, KeyedError, KeyedOptions};
 use tokio::time::Instant;
 
 use super::{Load, Outcome, dropped_after, sweep};

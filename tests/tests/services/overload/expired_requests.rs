@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use partisan_proto::driver::call::ServerKind;
 use partisan_sim::services::Simulation;
-use partisan_tokio::{CallOptions, Input, Node, Process, SpawnOptions};
+use partisan_tokio::process::{Input, Process, SpawnOptions};
+use partisan_tokio::{CallOptions, Node};
 
 use super::{TIMEOUT, sweep};
 use crate::support::{MILLISECOND, cluster, pass};

@@ -13,7 +13,7 @@ use partisan_proto::processes::behaviour::{
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::{Contact, Signal};
-use partisan_tokio::RequestError;
+use partisan_tokio::calls::RequestError;
 
 use super::{TIMEOUT, Tally};
 use crate::support::MILLISECOND;

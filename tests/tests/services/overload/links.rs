@@ -9,7 +9,9 @@ use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload;
 use partisan_sim::services::Simulation;
 use partisan_sim::{Scenario, tier};
-use partisan_tokio::{CallOptions, Failure, LocalCluster};
+use partisan_tokio::CallOptions;
+use partisan_tokio::calls::Failure;
+use partisan_tokio::testing::LocalCluster;
 
 use super::{Load, Outcome, TIMEOUT, dropped_after, sweep};
 use crate::support::{MILLISECOND, MINUTE, cluster_with, pass};

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use partisan_sim::services::Sweep;
 use partisan_sim::tier;
-use partisan_tokio::{CallError, Failure, KeyedError, RequestError};
+use partisan_tokio::calls::{Failure, RequestError};
+use partisan_tokio::{CallError, KeyedError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 

@@ -9,7 +9,9 @@ use partisan_proto::driver::call::ServerKind;
 use partisan_sim::services::Simulation;
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::{Input, Keyed, KeyedOptions, LeaseOptions, Node, ProcessId};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::process::Input;
+use partisan_tokio::{Keyed, KeyedOptions, Node, ProcessId};
 use tokio::time::Instant;
 
 use super::{Load, Outcome, TIMEOUT, sweep};

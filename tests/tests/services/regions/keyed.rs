@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use partisan_sim::services::Simulation;
-use partisan_tokio::leases::Leases;
-use partisan_tokio::{Keyed, KeyedError, KeyedOptions, LeaseOptions, NodeId};
+use partisan_tokio::leases::{LeaseOptions, Leases};
+use partisan_tokio::{Keyed, KeyedError, KeyedOptions, NodeId};
 
 use super::{LATENCY, Regions, sweep, timed};
 use crate::support::{Constant, Outcome, SECOND, ms, name, pass};

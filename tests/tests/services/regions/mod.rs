@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{NetworkEvent, Node, NodeId, Settings, SimulatedNetwork};
+use partisan_tokio::testing::{NetworkEvent, SimulatedNetwork};
+use partisan_tokio::{Node, NodeId, Settings};
 use tokio::time::Instant;
 
 use crate::support::{MILLISECOND, MINUTE, Outcome, SECOND, id, ms, name, pass};

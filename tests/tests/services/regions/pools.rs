@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use partisan_sim::services::Simulation;
 use partisan_tokio::behaviour::Protocol;
-use partisan_tokio::{Group, NodeId, RequestError};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::{Group, NodeId};
 
 use super::{LATENCY, Regions, sweep, timed};
 use crate::support::{Constant, MINUTE, Outcome, SECOND, id, ms, pass};

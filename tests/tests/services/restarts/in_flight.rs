@@ -10,7 +10,11 @@ use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tests::tcp_config;
 use partisan_tokio::behaviour::{AsyncServerProcess, StartOptions};
-use partisan_tokio::{CallError, CommandError, Config, LocalCluster, Node, RequestError};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::membership::CommandError;
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{CallError, Node};
 
 use super::{Runs, Worker, with_both_options, worker_name};
 use crate::support::{MILLISECOND, MINUTE, Outcome, SECOND, cluster_with, ms, pass};

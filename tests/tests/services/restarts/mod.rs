@@ -9,8 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use partisan_tokio::ProcessName;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
-use partisan_tokio::{Config, ProcessName};
+use partisan_tokio::settings::Config;
 
 /// The numbers of the calls and casts that have begun to run, in that order.
 #[derive(Clone, Debug, Default)]

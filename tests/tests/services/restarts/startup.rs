@@ -14,10 +14,10 @@ use partisan_tokio::behaviour::supervisor::{ChildSpec, Strategy};
 use partisan_tokio::behaviour::{
     AsyncServerProcess, ServerRef, StartOptions, Supervisor, SupervisorProcess,
 };
-use partisan_tokio::{
-    CallError, Config, DriverConfig, Failure, LocalCluster, Node, NodeId, SendOptions, Service,
-    ServiceOptions, Settings,
-};
+use partisan_tokio::calls::Failure;
+use partisan_tokio::settings::{Config, DriverConfig};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{CallError, Node, NodeId, SendOptions, Service, ServiceOptions, Settings};
 
 use super::{Runs, Worker, with_both_options, worker_name};
 use crate::support::managers::{MANAGERS, Manager};

@@ -9,11 +9,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol, spawn_blocking};
-use partisan_tokio::{
-    Activation, ExitReason, Keyed, KeyedError, KeyedOptions, LeaseOptions, Leases, LocalCluster,
-    Node, ServerStartError,
+use partisan_tokio::behaviour::{
+    AsyncContext, AsyncServer, Never, Protocol, ServerStartError, spawn_blocking,
 };
+use partisan_tokio::leases::{LeaseOptions, Leases};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Activation, ExitReason, Keyed, KeyedError, KeyedOptions, Node};
 
 use self::auction::{Ask, Auction, Auctions, Database, Wallets, bid};
 use crate::support::{MINUTE, Outcome, SECOND, cluster, pass, set_clock_back};

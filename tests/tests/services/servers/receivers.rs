@@ -2,11 +2,10 @@
 
 use futures_util::{Stream, StreamExt};
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_tokio::process::{Input, NodeChange};
-use partisan_tokio::{
-    Broadcast, CallOptions, NodeEvent, NodeFilter, Overflow, ProcessName, RequestCollection,
-    SendOptions, SendReliable, SpawnOptions,
-};
+use partisan_tokio::calls::RequestCollection;
+use partisan_tokio::messaging::{Broadcast, Overflow, SendReliable};
+use partisan_tokio::process::{Input, NodeChange, NodeFilter, SpawnOptions};
+use partisan_tokio::{CallOptions, NodeEvent, ProcessName, SendOptions};
 use tokio::task::JoinHandle;
 
 use crate::support::{Outcome, SECOND, cluster, pass};

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use partisan_sim::services::TestServer;
 use partisan_tokio::behaviour::{
-    AnswerError, AsyncContext, AsyncServer, Never, Protocol, ServerRef,
+    AnswerError, AsyncContext, AsyncServer, Never, Protocol, ServerRef, ServerStartError,
 };
-use partisan_tokio::{
-    Activation, CallError, ExitReason, Failure, KeyedError, ProcessId, ServerStartError, StopCause,
-};
+use partisan_tokio::calls::Failure;
+use partisan_tokio::{Activation, CallError, ExitReason, KeyedError, ProcessId, StopCause};
 use serde::{Deserialize, Serialize};
 
 use super::auction::{Ask, Auction, Database, Wallets, bid};

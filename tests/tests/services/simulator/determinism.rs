@@ -14,8 +14,8 @@ use partisan_proto::config::{HandlerOptions, HyParViewConfig, StoreConfig};
 use partisan_proto::interface::{ExchangeSelector, Fetched};
 use partisan_proto::types::{HandlerName, MessageId};
 use partisan_proto::wire::BroadcastMessage;
-use partisan_sim::applications::kv::{Kv, Limits};
 use partisan_sim::services::{ServiceFault, Simulation, Sweep};
+use partisan_sim::showcase::applications::kv::{Kv, Limits};
 use partisan_sim::tier;
 use partisan_tokio::behaviour::gen_event::{Bus, EventManager};
 use partisan_tokio::behaviour::gen_statem::{Event, GenStatem, Initial, Transition};
@@ -24,7 +24,7 @@ use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, CallResult, Caller, GenServer, Next, Protocol,
     ServerProcess, Supervisor,
 };
-use partisan_tokio::interposition::{Passing, Verdict};
+use partisan_tokio::testing::interposition::{Passing, Verdict};
 use partisan_tokio::*;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;

@@ -44,7 +44,7 @@ fn a_cluster_recovers_from_crashes_and_broken_networks() {
         let nodes: Vec<Node> = nodes.lock().unwrap().values().cloned().collect();
         assert_eq!(nodes.len(), 4);
         for (node, other) in nodes.iter().flat_map(|one| nodes.iter().map(move |two| (one, two))) {
-            let is_there = |view: &partisan_tokio::View| view.is_connected(other.id());
+            let is_there = |view: &partisan_tokio::membership::View| view.is_connected(other.id());
             if node.id() != other.id() {
                 node.wait_until(5 * MINUTE, is_there).await?;
             }

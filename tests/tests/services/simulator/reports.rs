@@ -7,9 +7,10 @@ use partisan_proto::config::{Compression, Secret};
 use partisan_proto::{ChannelName, ChannelOptions, Channels, Config};
 use partisan_sim::services::{Failure, Simulation, Sweep};
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::{
-    CallOptions, Keyed, KeyedOptions, LeaseOptions, NetworkEvent, RequestError, SendOptions,
-};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::testing::NetworkEvent;
+use partisan_tokio::{CallOptions, Keyed, KeyedOptions, SendOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::support::{Outcome, SECOND, cluster, cluster_with, pass};

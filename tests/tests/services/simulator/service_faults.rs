@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use partisan_sim::services::{ServiceFault, Simulation, Sweep};
+use partisan_tokio::membership::{CloseReason, Notification};
+use partisan_tokio::process::SpawnOptions;
 use partisan_tokio::{
-    CloseReason, Contact, Node, NodeEvent, NodeId, NodeName, Notification, ProcessName,
-    SendOptions, Settings, SpawnOptions,
+    Contact, Node, NodeEvent, NodeId, NodeName, ProcessName, SendOptions, Settings,
 };
 
 use crate::support::{MINUTE, Outcome, SECOND, cluster, pass, set_clock_back};
@@ -188,7 +189,7 @@ fn a_failure_is_shrunk_to_the_service_fault_that_causes_it() {
 #[ignore = "long tier"]
 fn an_absence_outlasts_the_caches_of_broadcasts() {
     Sweep::new(0..3).run(async |simulation: Simulation| -> Outcome {
-        let mut config = partisan_tokio::Config::default();
+        let mut config = partisan_tokio::settings::Config::default();
         config.broadcast.cache.age = 25 * SECOND;
         let cluster = crate::support::cluster_with(&simulation, 2, config).await?;
 
@@ -215,7 +216,7 @@ fn scaled_faults_grow_with_the_number_of_nodes() {
     let cuts = |sweep: Sweep, nodes: usize| {
         let cuts = Arc::new(AtomicU32::new(0));
         sweep.once().run(async |simulation: Simulation| -> Outcome {
-            let config = partisan_tokio::Config::default();
+            let config = partisan_tokio::settings::Config::default();
             let _cluster = crate::support::start_unjoined(&simulation, nodes, config).await?;
             let cuts = cuts.clone();
             simulation.network().observe_nodes(move |_, _, event| {

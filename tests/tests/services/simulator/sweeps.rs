@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use partisan_sim::services::{FailureKind, ServiceFault, Simulation, Sweep};
-use partisan_tokio::{CallOptions, Node, RequestError, SendOptions, SpawnOptions, WhenFull};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::{CallOptions, Node, SendOptions, WhenFull};
 
 use crate::support::{MINUTE, Outcome, cluster, pass};
 

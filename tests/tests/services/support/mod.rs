@@ -13,9 +13,10 @@ use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
 use partisan_proto::processes::behaviour::Term;
 use partisan_sim::services::Simulation;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
-use partisan_tokio::{
-    Config, Contact, LocalCluster, NetworkEvent, NodeId, NodeName, Process, SimulatedNetwork,
-};
+use partisan_tokio::process::Process;
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::{LocalCluster, NetworkEvent, SimulatedNetwork};
+use partisan_tokio::{Contact, NodeId, NodeName};
 use tokio::time::{Instant, sleep_until};
 
 pub(crate) const MILLISECOND: Duration = Duration::from_millis(1);

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use partisan_tokio::{Config, DriverConfig, LocalCluster, SimulatedNetwork};
+use partisan_tokio::settings::{Config, DriverConfig};
+use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
 use tokio::runtime::Builder;
 
 use super::{MINUTE, Outcome, SECOND, count_bytes, join_as_tree, pass};

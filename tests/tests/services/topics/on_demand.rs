@@ -11,10 +11,11 @@ use partisan_proto::config::{ManagerConfig, StaticConfig};
 use partisan_proto::processes::topics::{TopicCall, TopicName, TopicServer};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{
-    Config, LeaseOptions, LocalCluster, Node, NodeId, SendOptions, SpawnOptions, Subscriber,
-    TopicEvent,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Node, NodeId, SendOptions, Subscriber, TopicEvent};
 use tokio::task::unconstrained;
 
 use crate::support::{MINUTE, Outcome, SECOND, join_as_tree, partial_view, pass, start_unjoined};

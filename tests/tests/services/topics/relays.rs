@@ -9,7 +9,9 @@ use partisan_proto::processes::topics::{TopicCall, TopicName, TopicReply, TopicS
 use partisan_proto::{ChannelId, NodeId};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{Config, LocalCluster, Node, Subscriber, TopicEvent};
+use partisan_tokio::settings::Config;
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Node, Subscriber, TopicEvent};
 use tokio::time::{Instant, timeout};
 
 use crate::support::{Outcome, SECOND, count_bytes, join_as_tree, ms, pass, start_unjoined};

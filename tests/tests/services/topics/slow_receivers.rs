@@ -7,7 +7,9 @@ use partisan_proto::processes::topics::{
     MAX_WAITING, NODE_PATIENCE, TopicCall, TopicName, TopicReply, TopicServer,
 };
 use partisan_tokio::TopicEvent::{Gap, Message, Missed};
-use partisan_tokio::{ChannelId, Input, Node, SpawnOptions, Subscriber, TopicEvent, WhenFull};
+use partisan_tokio::messaging::ChannelId;
+use partisan_tokio::process::{Input, SpawnOptions};
+use partisan_tokio::{Node, Subscriber, TopicEvent, WhenFull};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 

@@ -69,7 +69,7 @@ fn a_subscriber_is_notified_when_nodes_come_up_and_go_down() {
 #[test]
 fn a_subscription_with_a_tag_ignores_nodes_without_it() {
     let mut net = cluster(2);
-    let tag = crate::Tag::new("server").unwrap();
+    let tag = crate::types::Tag::new("server").unwrap();
     let filter = NodeFilter { tag: Some(tag), present: true };
     act(&mut net, 0, 1, ProcessAct::MonitorNodes(filter));
     net.crash(1);

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 
 use super::*;
+use crate::Answer;
+use crate::interface::Timer;
 use crate::processes::host::Service;
 use crate::wire::Destination;
-use crate::{Answer, Timer};
 
 fn send_after(net: &mut Net, number: u64, millis: u64, target: impl Into<Target>) {
     let after = Duration::from_millis(millis);

@@ -5,8 +5,7 @@ use alloc::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::ProcessAct;
-use crate::interface::{Lane, Signal};
+use crate::interface::{Lane, ProcessAct, Signal};
 use crate::processes::streams::{Arrival, IncomingStream, OFFSET_LEN, Progress, StreamWindow};
 use crate::processes::{Actor, Effect, Input, Solo};
 use crate::types::{CallError, Duration, Failure, ProcessId, ReplyTo, RequestId};

@@ -220,8 +220,8 @@ fn ask(server: &mut Server, call: &GroupCall) -> GroupReply {
     ServerRef::<GroupServer>::read_reply(&reply).unwrap()
 }
 
-fn instance(node: u64) -> crate::Instance {
-    crate::Instance { node: NodeId::from_u64(node), incarnation: Incarnation(1) }
+fn instance(node: u64) -> crate::types::Instance {
+    crate::types::Instance { node: NodeId::from_u64(node), incarnation: Incarnation(1) }
 }
 
 fn connect(server: &mut Server, node: u64) {

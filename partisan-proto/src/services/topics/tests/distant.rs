@@ -1,8 +1,8 @@
 //! The wait of a first publication for a node with a long round trip.
 
 use super::*;
-use crate::Instance;
 use crate::interface::ReachNews;
+use crate::types::Instance;
 
 const ROUND_TRIP: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(50);
@@ -100,7 +100,7 @@ fn the_wait_ends_when_the_node_has_sent_its_interests_has_no_topics_or_disconnec
             scene.server.signal(Signal::Answer { number: scene.identify, result });
         },
         |scene| {
-            let reason = crate::CloseReason::Broken;
+            let reason = crate::types::CloseReason::Broken;
             scene.server.signal(Signal::NodeDown { instance: scene.instance, reason });
         },
     ];

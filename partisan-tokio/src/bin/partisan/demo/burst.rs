@@ -4,7 +4,8 @@
 use std::time::Instant;
 
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_tokio::{ChannelId, Mailbox, Node, NodeId, SendOptions};
+use partisan_tokio::messaging::ChannelId;
+use partisan_tokio::{Mailbox, Node, NodeId, SendOptions};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 

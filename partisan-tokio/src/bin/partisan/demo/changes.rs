@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use partisan_proto::Incarnation;
 use partisan_proto::types::CloseReason;
-use partisan_tokio::{EventStream, Node, NodeEvent, NodeId, Notification, View};
+use partisan_tokio::membership::{EventStream, Notification, View};
+use partisan_tokio::{Node, NodeEvent, NodeId};
 use tokio::task::JoinSet;
 
 use super::cluster::{DemoCluster, address};

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use partisan_proto::interface::Snapshot;
-use partisan_tokio::{
-    ChannelId, ChannelName, ChannelOptions, Channels, Config, Node, NodeId, NodeName, Settings,
-    View,
-};
+use partisan_tokio::membership::View;
+use partisan_tokio::messaging::ChannelId;
+use partisan_tokio::settings::{ChannelName, ChannelOptions, Channels, Config};
+use partisan_tokio::{Node, NodeId, NodeName, Settings};
 
 use super::report::{DemoReport, NAME};
 use super::{DemoError, STEP_TIMEOUT};

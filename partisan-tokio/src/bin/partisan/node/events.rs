@@ -1,7 +1,8 @@
 //! Prints a node's events and the service's notices on the console.
 
+use partisan_tokio::membership::{Address, EventStream, NodeSpec, Notification};
 use partisan_tokio::program::events::{describe, describe_roster};
-use partisan_tokio::{Address, EventStream, Node, NodeEvent, NodeSpec, Notification};
+use partisan_tokio::{Node, NodeEvent};
 use tokio::sync::mpsc;
 
 use super::console::Console;
@@ -56,7 +57,7 @@ fn loopback_warning(local: &NodeSpec, peer: &NodeSpec) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use partisan_tokio::Channels;
+    use partisan_tokio::settings::Channels;
 
     #[test]
     fn advertising_a_loopback_address_to_another_machine_is_a_warning() {

@@ -13,9 +13,10 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use partisan_proto::driver::host::panic_text;
+use partisan_tokio::messaging::{Broadcast, Broadcasts, Overflow};
 use partisan_tokio::program::requests::{LogLevel, Reply};
 use partisan_tokio::program::{self, HANDLER, Host, Operator, harmless, name, perform};
-use partisan_tokio::{Broadcast, Broadcasts, Mailbox, Node, Overflow, Service};
+use partisan_tokio::{Mailbox, Node, Service};
 use tokio::sync::mpsc;
 
 use crate::arguments::{CtlCommand, NodeArguments};

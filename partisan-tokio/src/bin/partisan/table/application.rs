@@ -1,6 +1,6 @@
 //! Formats the replies to `overview` and `shards` as human-readable text.
 
-use partisan_tokio::overview::{
+use partisan_tokio::operations::overview::{
     Groups, Keyed, KeyedCalls, KeyedDetails, Leases, Mailboxes, Overview, Topics,
 };
 use partisan_tokio::program::harmless;

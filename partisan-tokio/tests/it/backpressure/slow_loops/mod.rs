@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
 use partisan_tokio::behaviour::{ActorContext, CallResult, Caller, GenServer, Next, Protocol};
-use partisan_tokio::{Node, Overflow, SendOptions};
+use partisan_tokio::messaging::Overflow;
+use partisan_tokio::{Node, SendOptions};
 use tokio::io::AsyncWriteExt;
 use tokio::task::yield_now;
 

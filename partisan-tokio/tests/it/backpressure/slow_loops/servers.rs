@@ -11,12 +11,12 @@ use std::{fmt, mem};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, try_join_all};
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol, ServerHandle, StartOptions};
+use partisan_tokio::calls::RequestHandle;
 use partisan_tokio::leases::LeaseOptions;
-use partisan_tokio::{
-    DriverConfig, ExitReason, Keyed, KeyedOptions, Node, ProcessId, RequestHandle, ServerHandle,
-    SimulatedNetwork, StartOptions,
-};
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{ExitReason, Keyed, KeyedOptions, Node, ProcessId};
 use serde::{Deserialize, Serialize};
 use tokio::task::coop::unconstrained;
 use tokio::task::yield_now;

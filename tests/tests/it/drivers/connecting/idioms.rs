@@ -6,7 +6,8 @@ use partisan_proto::interface::Lane;
 use partisan_proto::processes::Input;
 use partisan_proto::processes::behaviour::{Messages, ServerRef};
 use partisan_proto::{ProcessId, Signal};
-use partisan_tokio::{Node, SpawnOptions};
+use partisan_tokio::Node;
+use partisan_tokio::process::SpawnOptions;
 
 use super::super::scripted::{Log, Scripted};
 use super::{TIMEOUT, call};

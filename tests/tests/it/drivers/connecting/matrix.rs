@@ -16,10 +16,10 @@ use partisan_proto::types::Tag;
 use partisan_proto::{Config, Contact, Duration, ExitReason, NodeId, ProcessId, Signal};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::{Latency, NetworkOptions, Restart, World, WorldOptions, check, tier};
+use partisan_tokio::membership::View;
 use partisan_tokio::messaging::{Overflow, SendReliable};
-use partisan_tokio::{
-    CallOptions, Input, Node, Process, SendOptions, Service, Settings, SpawnOptions, View,
-};
+use partisan_tokio::process::{Input, Process, SpawnOptions};
+use partisan_tokio::{CallOptions, Node, SendOptions, Service, Settings};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::super::overlays::Overlay;

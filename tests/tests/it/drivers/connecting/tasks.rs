@@ -9,9 +9,10 @@ use partisan_proto::{CommandError, Config, Duration, ExitReason, NodeId, Process
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tests::tcp_config;
-use partisan_tokio::{
-    CallError, Input, LocalCluster, Node, RequestError, SendError, SendOptions, SpawnOptions,
-};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::process::{Input, SpawnOptions};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{CallError, Node, SendError, SendOptions};
 use tokio::time::{Instant, sleep_until};
 
 use super::super::DEADLINE;

@@ -21,7 +21,9 @@ use partisan_proto::wire::Frame;
 use partisan_proto::{ChannelId, ChannelOptions, Channels, Config, Duration, NodeId};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::{Latency, NetworkOptions, Verdict, World, WorldOptions, tier};
-use partisan_tokio::{DriverConfig, LocalCluster, SpawnOptions};
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::settings::DriverConfig;
+use partisan_tokio::testing::LocalCluster;
 
 use self::program::{PASSED, rounds};
 use super::overlays::Overlay;

@@ -294,30 +294,30 @@ frozen! {
 
 // Since 0.1.2.
 frozen! {
-    partisan_proto::built_in {
+    partisan_proto::driver::built_in {
         struct Description { process names trap_exit links monitors watched_by timers waiting }
         enum Release { Start End }
         enum Served { Answer Spawn Overview }
         struct SpawnRequest { spawnable argument name trap_exit mailbox held }
         struct TreePart { eager lazy }
     }
-    partisan_proto::connections::tls {
+    partisan_proto::driver::tls {
         struct Credentials { provider own check }
     }
     partisan_proto::endpoint {
         enum EncryptionMode { Required Preferred Off }
         enum Io { Connect Read Write Shutdown Close Store }
     }
-    partisan_proto::membership::discovery {
+    partisan_proto::driver::discovery {
         struct NodeState<'_> { spec incarnation members is_connected }
     }
-    partisan_proto::messaging::fast_path {
+    partisan_proto::driver::fast_path {
         enum Fence { Sender Node }
         struct Progress { handled channel }
         enum ReceivePath { Fast Loop Wait }
         enum SendPath { Local Lane Monotonic }
     }
-    partisan_proto::processes::call {
+    partisan_proto::driver::call {
         struct CallRoute { peer connection }
         struct Calls<()> { 0 }
         enum Deadline { After At }
@@ -326,7 +326,7 @@ frozen! {
         enum MemberChange { Joined Changed Left }
         enum MemberProtocol {}
     }
-    partisan_proto::processes::host {
+    partisan_proto::driver::host {
         enum Due { Head Signal Report End }
         enum Intake { All Urgent Nothing }
         struct Step<'_> { now serials effects mailboxes catch }
@@ -338,7 +338,7 @@ frozen! {
     partisan_proto::processes::leases {
         struct FenceRequest { name holder reply_to }
     }
-    partisan_proto::processes::mailbox {
+    partisan_proto::driver::mailbox {
         enum Arrival<'_> { Plain Indirect Broadcast }
         struct Load { messages bytes }
         enum Next { Message Missed }

@@ -1,7 +1,7 @@
 //! The exhaustive types of the simulator in 0.1.1 to 0.1.11.
 
 frozen! {
-    partisan_sim::applications::actors {
+    partisan_sim::showcase::applications::actors {
         struct Task { id request caller until }
         enum SiloCall { Ask Vote Active }
         enum SiloCast { Pass GiveBack Tick }
@@ -9,27 +9,27 @@ frozen! {
         enum SiloReply { Answer Unavailable Granted Denied Active }
         enum Denied { Held Young }
     }
-    partisan_sim::applications::cache {
+    partisan_sim::showcase::applications::cache {
         enum CacheCall { Get Put Caches }
         enum CacheCast { Forget }
         enum CacheReply { Value Stored Busy Caches }
     }
-    partisan_sim::applications::chat {
+    partisan_sim::showcase::applications::chat {
         enum ChatCall { Enter Say Read Shown Compare Take Store }
         enum ChatReply { Said Refused Full Lines Shown Differs Done Store }
         struct Line { dot after nick text }
     }
-    partisan_sim::applications::kv {
+    partisan_sim::showcase::applications::kv {
         enum KvCall { Get Put Contents Root Step Store }
         enum KvCast { Held GiveUp }
         enum KvReply { Found Stored Refused Contents Root Step Store }
         struct Subject { key dot }
         struct Update { object confirm }
     }
-    partisan_sim::applications::kv::object {
+    partisan_sim::showcase::applications::kv::object {
         struct Dot { writer number }
     }
-    partisan_sim::applications::kv::replica {
+    partisan_sim::showcase::applications::kv::replica {
         struct Leaf { index digests }
         struct Limits { key value keys siblings writers }
         enum Refusal {
@@ -37,11 +37,11 @@ frozen! {
         }
         struct Step { branches leaves objects wanted }
     }
-    partisan_sim::applications::kv::tree {
+    partisan_sim::showcase::applications::kv::tree {
         struct Branch { level index children }
         enum Differs { Branch Leaf }
     }
-    partisan_sim::applications::router {
+    partisan_sim::showcase::applications::router {
         struct Heard { events dropped }
         struct Event { session number topic payload }
         enum RouterCall { Open Close Subscribe Unsubscribe Publish Reach }
@@ -126,23 +126,23 @@ frozen! {
     partisan_sim::network::rules {
         struct InFlight<'_> { at from to connection frame }
     }
-    partisan_sim::paper {
+    partisan_sim::showcase::paper {
         struct Figure { note picture }
         enum Gate { AtMost AtLeast Between }
         struct Row { experiment measure paper ours gate }
         struct Options { quick seeds jobs }
         enum Paper { Baseline Churn Hyparview Plumtree Scamp Xbot }
     }
-    partisan_sim::paper::hyparview {
+    partisan_sim::showcase::paper::hyparview {
         struct Subject { config cycle cyclic }
     }
-    partisan_sim::paper::plumtree {
+    partisan_sim::showcase::paper::plumtree {
         struct Single { nodes last_hop last_arrival }
     }
-    partisan_sim::paper::storm {
+    partisan_sim::showcase::paper::storm {
         enum Storm { Even OneSlow Stores }
     }
-    partisan_sim::paper::xbot {
+    partisan_sim::showcase::paper::xbot {
         struct Subjects { plain optimized }
     }
     partisan_sim::picture {

@@ -10,7 +10,10 @@ use partisan_proto::config::{HyParViewConfig, ManagerConfig};
 use partisan_proto::processes::keyed::SHARDS;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{Config, KeyedError, LeaseError, SpawnOptions};
+use partisan_tokio::KeyedError;
+use partisan_tokio::leases::LeaseError;
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::settings::Config;
 use tokio::time::Instant;
 
 use self::service::{KEYS, Service, kind};

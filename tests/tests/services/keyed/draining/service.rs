@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use partisan_sim::services::Simulation;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::{Keyed, KeyedError, KeyedOptions, LeaseOptions, Leases, LocalCluster, NodeId};
+use partisan_tokio::leases::{LeaseOptions, Leases};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Keyed, KeyedError, KeyedOptions, NodeId};
 use tokio::time::Instant;
 
 use crate::support::{SECOND, cluster, pass};

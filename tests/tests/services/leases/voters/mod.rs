@@ -4,7 +4,10 @@ mod service;
 
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{Contact, HealthError, LeaseError, LeaseOptions, LeaseStatus, SpawnOptions};
+use partisan_tokio::Contact;
+use partisan_tokio::leases::{LeaseError, LeaseOptions, LeaseStatus};
+use partisan_tokio::operations::HealthError;
+use partisan_tokio::process::SpawnOptions;
 
 use self::service::{LENGTH, Service, voters};
 use crate::support::{HOUR, MINUTE, Outcome, SECOND, cluster, name, pass, set_clock_back};

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use partisan_sim::services::Simulation;
-use partisan_tokio::{
-    Keyed, KeyedOptions, LeaseOptions, Leases, Node, Process, ProcessId, Settings,
-};
+use partisan_tokio::leases::{LeaseOptions, Leases};
+use partisan_tokio::process::Process;
+use partisan_tokio::{Keyed, KeyedOptions, Node, ProcessId, Settings};
 use tokio::time::Instant;
 
 use crate::support::{Constant, Outcome, contact, name, pass};

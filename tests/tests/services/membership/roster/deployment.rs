@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use partisan_sim::services::Simulation;
-use partisan_tokio::membership::{RosterEntry, RosterEvent};
-use partisan_tokio::{Node, NodeId, Service, ServiceOptions, Settings, Tag};
+use partisan_tokio::membership::{RosterEntry, RosterEvent, Tag};
+use partisan_tokio::{Node, NodeId, Service, ServiceOptions, Settings};
 use tokio::time::Instant;
 
 use super::paths::Paths;

@@ -10,7 +10,8 @@ use partisan_sim::draw::{Label, Stream};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::membership::RosterEvent;
-use partisan_tokio::{Node, Settings, SpawnOptions};
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::{Node, Settings};
 use tokio::time::{Instant, timeout};
 
 use super::deployment::{Deployment, MAX_DELAY};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use partisan_sim::draw::Stream;
-use partisan_tokio::Subscriber;
-use partisan_tokio::{Node, Process, ProcessId, SpawnOptions};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::{Node, ProcessId, Subscriber};
 
 use crate::support::Outcome;
 

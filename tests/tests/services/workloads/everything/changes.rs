@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use partisan_sim::draw::Stream;
-use partisan_tokio::{CallOptions, KeyedOptions, LeaseOptions, NodeId};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{CallOptions, KeyedOptions, NodeId};
 use tokio::time::Instant;
 
 use super::leases::CANDIDATES;

@@ -9,9 +9,9 @@ use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, GenServer,
     Info, Next, Protocol, ServerProcess,
 };
-use partisan_tokio::{
-    Activation, ExitReason, Keyed, KeyedError, KeyedOptions, Leases, NodeId, Signal,
-};
+use partisan_tokio::leases::Leases;
+use partisan_tokio::process::Signal;
+use partisan_tokio::{Activation, ExitReason, Keyed, KeyedError, KeyedOptions, NodeId};
 use tokio::time::Instant;
 
 use super::member::Member;

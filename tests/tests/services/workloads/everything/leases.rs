@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use partisan_tokio::{
-    ExitReason, Input, Lease, LeaseError, Leases, NodeId, Process, ProcessId, Signal, SpawnOptions,
-};
+use partisan_tokio::leases::{Lease, LeaseError, Leases};
+use partisan_tokio::process::{Input, Process, Signal, SpawnOptions};
+use partisan_tokio::{ExitReason, NodeId, ProcessId};
 use tokio::time::{Instant, timeout};
 
 use super::keys;

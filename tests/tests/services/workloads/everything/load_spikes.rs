@@ -9,11 +9,9 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use partisan_sim::draw::Stream;
 use partisan_sim::services::{Rush, RushReport};
-use partisan_tokio::behaviour::AsyncServerProcess;
-use partisan_tokio::{
-    CallOptions, Node, NodeId, Overflow, ProcessName, SendOptions, SendReliable, StartOptions,
-    TopicEvent,
-};
+use partisan_tokio::behaviour::{AsyncServerProcess, StartOptions};
+use partisan_tokio::messaging::{Overflow, SendReliable};
+use partisan_tokio::{CallOptions, Node, NodeId, ProcessName, SendOptions, TopicEvent};
 use tokio::time::{Instant, timeout};
 
 use super::member::Member;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_sim::draw::{Label, Stream};
-use partisan_tokio::{Node, NodeId, Process, ProcessId, Settings, SpawnOptions};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::{Node, NodeId, ProcessId, Settings};
 
 use super::plan::CONTACTS;
 use super::run::{Phase, Run};

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use partisan_tokio::{
-    Broadcast, Broadcasts, ChannelId, CommandError, Destination, Input, Instance, Mailbox, Node,
-    NodeId, Overflow, Process, ProcessName, SendError, SendOptions, SendReliable, SpawnOptions,
+use partisan_tokio::membership::{CommandError, Instance};
+use partisan_tokio::messaging::{
+    Broadcast, Broadcasts, ChannelId, Destination, Overflow, SendReliable,
 };
+use partisan_tokio::process::{Input, Process, SpawnOptions};
+use partisan_tokio::{Mailbox, Node, NodeId, ProcessName, SendError, SendOptions};
 use tokio::time::Instant;
 
 use super::member::Member;

@@ -26,7 +26,8 @@ use futures_util::future::OptionFuture;
 use partisan_sim::draw::{Label, Stream};
 use partisan_sim::services::{ServiceFault, Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{Node, View};
+use partisan_tokio::Node;
+use partisan_tokio::membership::View;
 use tokio::time::Instant;
 
 use self::changes::Operator;

@@ -8,7 +8,9 @@ use partisan_proto::config::{
     ScampConfig, StrategyConfig,
 };
 use partisan_sim::draw::{Label, Stream};
-use partisan_tokio::{Config, LeaseOptions, NodeId, NodeName, Settings};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::settings::Config;
+use partisan_tokio::{NodeId, NodeName, Settings};
 
 use super::load_spikes::Scene;
 use crate::support::name;

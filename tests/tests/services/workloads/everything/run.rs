@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard};
 
 use partisan_sim::services::Simulation;
-use partisan_tokio::{LeaseOptions, Node, NodeId, ProcessId};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{Node, NodeId, ProcessId};
 use tokio::time::Instant;
 
 use super::plan::Plan;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, CallResult, Caller, GenServer, Next, Protocol,
-    ServerProcess,
+    ServerProcess, ServerRef, StartOptions,
 };
-use partisan_tokio::{
-    CallOptions, Lane, Node, ProcessName, RequestError, SendOptions, ServerRef, SpawnOptions,
-    StartOptions,
-};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::messaging::Lane;
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::{CallOptions, Node, ProcessName, SendOptions};
 use tokio::time::timeout;
 
 use super::plan::MAX_SERVED;

@@ -8,12 +8,12 @@ use std::time::Duration;
 use partisan_tokio::behaviour::supervisor::Strategy;
 use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, ChildSpec,
-    GenServer, Init, Next, Protocol, ServerProcess, Supervisor,
+    GenServer, Init, Next, Protocol, ServerProcess, ServerRef, StartOptions, Supervisor,
 };
-use partisan_tokio::{
-    ExitReason, Input, Process, ProcessName, RequestError, ServerRef, SpawnOptions, StartOptions,
-    Target,
-};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::messaging::Target;
+use partisan_tokio::process::{Input, Process, SpawnOptions};
+use partisan_tokio::{ExitReason, ProcessName};
 use tokio::time::Instant;
 
 use super::check_waited;

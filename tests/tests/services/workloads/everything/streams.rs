@@ -3,7 +3,8 @@
 use std::sync::LazyLock;
 
 use futures_util::future::join_all;
-use partisan_tokio::{CallOptions, Node, NodeId, ProcessName, StreamListener, StreamReader};
+use partisan_tokio::messaging::{StreamListener, StreamReader};
+use partisan_tokio::{CallOptions, Node, NodeId, ProcessName};
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
 use partisan_sim::services::Simulation;
 use partisan_sim::tier;
-use partisan_tokio::{Config, Node};
+use partisan_tokio::Node;
+use partisan_tokio::settings::Config;
 use tokio::time::{Instant, sleep_until};
 
 use super::service::{CLIENT, Service, options};

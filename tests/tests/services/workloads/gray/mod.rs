@@ -20,7 +20,8 @@ use std::time::Duration;
 
 use partisan_sim::services::{LastingFault, Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{Config, NodeId};
+use partisan_tokio::NodeId;
+use partisan_tokio::settings::Config;
 use tokio::time::{Instant, sleep_until};
 
 use self::service::{CLIENT, Call, HOSTS, Service};

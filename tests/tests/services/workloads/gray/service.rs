@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use partisan_sim::services::Simulation;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
-use partisan_tokio::{
-    Activation, Config, Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, Settings,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::settings::Config;
+use partisan_tokio::{Activation, Keyed, KeyedError, KeyedOptions, Node, Settings};
 use tokio::time::Instant;
 
 use crate::ledger::Ledger;

@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
-use partisan_tokio::{
-    CallError, Failure, Input, Keyed, KeyedError, KeyedOptions, LeaseOptions, Process, ProcessName,
-    RequestError, SendOptions, SpawnOptions,
-};
+use partisan_tokio::calls::{Failure, RequestError};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::process::{Input, Process, SpawnOptions};
+use partisan_tokio::{CallError, Keyed, KeyedError, KeyedOptions, ProcessName, SendOptions};
 use tokio::task::JoinSet;
 
 use super::run::Run;

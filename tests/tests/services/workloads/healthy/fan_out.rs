@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use partisan_tokio::{Input, SendOptions, SpawnOptions, TopicEvent, WhenFull};
+use partisan_tokio::process::{Input, SpawnOptions};
+use partisan_tokio::{SendOptions, TopicEvent, WhenFull};
 
 use super::run::Run;
 use crate::support::Outcome;

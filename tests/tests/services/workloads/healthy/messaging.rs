@@ -111,7 +111,7 @@ fn read_inboxes(run: &Arc<Run>) -> Outcome {
 }
 
 async fn send(run: Arc<Run>, sender: usize, method: Method, options: SendOptions) -> Outcome {
-    use partisan_tokio::CommandError::{LaneDown, QueueFull};
+    use partisan_tokio::membership::CommandError::{LaneDown, QueueFull};
     let node = &run.nodes[sender];
     let targets = run.plan.targets(sender);
     let mut source = run.source(sender);

@@ -8,7 +8,8 @@ use partisan_proto::config::{
 };
 use partisan_sim::draw::{Label, Stream};
 use partisan_sim::tier;
-use partisan_tokio::{Config, Settings};
+use partisan_tokio::Settings;
+use partisan_tokio::settings::Config;
 
 use super::tally::LABEL;
 use crate::support::{SECOND, ms, range};

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use partisan_proto::config::{HandlerOptions, StoreConfig};
 use partisan_sim::services::Simulation;
-use partisan_tokio::{
-    ChannelOptions, Channels, CloseReason, Config, DriverConfig, Node, NodeEvent, Notification,
-    Settings, SimulatedNetwork,
-};
+use partisan_tokio::membership::{CloseReason, Notification};
+use partisan_tokio::settings::{ChannelOptions, Channels, Config, DriverConfig};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Node, NodeEvent, Settings};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 

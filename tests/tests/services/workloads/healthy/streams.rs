@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use partisan_tokio::{ProcessName, StreamReader};
+use partisan_tokio::ProcessName;
+use partisan_tokio::messaging::StreamReader;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::run::{Run, Sink};

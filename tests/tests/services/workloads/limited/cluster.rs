@@ -1,6 +1,7 @@
 //! The nodes of one run, on a network of their own, and the fault of the last one.
 
-use partisan_tokio::{Node, Settings, SimulatedNetwork};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Node, Settings};
 
 use super::link::BULK_CHANNEL;
 use super::plan::{Exchange, Fault, Plan};

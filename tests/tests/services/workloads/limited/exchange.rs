@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use futures_util::future::try_join_all;
 use partisan_proto::wire::Destination;
 use partisan_tokio::messaging::SendReliable;
-use partisan_tokio::{Node, Process, SpawnOptions, Subscriber, TopicEvent};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::{Node, Subscriber, TopicEvent};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_tokio::{NetworkEvent, NodeId, SendOptions};
+use partisan_tokio::testing::NetworkEvent;
+use partisan_tokio::{NodeId, SendOptions};
 use tokio::task::JoinSet;
 
 use super::cluster::Cluster;

@@ -8,9 +8,8 @@ use std::time::Duration;
 use partisan_proto::processes::keyed::KeyedCounts;
 use partisan_sim::services::Simulation;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
-use partisan_tokio::{
-    Activation, ExitReason, Keyed, KeyedOptions, LeaseOptions, Node, NodeId, Settings,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::{Activation, ExitReason, Keyed, KeyedOptions, Node, NodeId, Settings};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use partisan_sim::services::Simulation;
-use partisan_tokio::{
-    Keyed, KeyedOptions, LeaseOptions, Node, NodeId, ProcessId, Settings, SpawnOptions,
-};
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::process::SpawnOptions;
+use partisan_tokio::{Keyed, KeyedOptions, Node, NodeId, ProcessId, Settings};
 use tokio::join;
 use tokio::time::{Instant, timeout};
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::NetworkEvent;
+use partisan_tokio::testing::NetworkEvent;
 use tokio::time::Instant;
 
 use self::news::News;

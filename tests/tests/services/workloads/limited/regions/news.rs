@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use partisan_proto::types::MessageId;
 use partisan_tokio::messaging::{Broadcast, Overflow};
-use partisan_tokio::{Node, Process, SpawnOptions, Subscriber, TopicEvent};
+use partisan_tokio::process::{Process, SpawnOptions};
+use partisan_tokio::{Node, Subscriber, TopicEvent};
 use tokio::time::timeout;
 
 use super::scene::Subject;

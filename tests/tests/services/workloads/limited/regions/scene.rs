@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use partisan_sim::draw::{Label, Stream};
-use partisan_tokio::{Node, NodeId, Service, ServiceOptions, Settings, SimulatedNetwork};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{Node, NodeId, Service, ServiceOptions, Settings};
 
 use super::super::plan::pick;
 use crate::support::managers::Manager;

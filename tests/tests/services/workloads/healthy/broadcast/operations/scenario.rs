@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use partisan_sim::draw::{Label, Stream};
-use partisan_tokio::Config;
+use partisan_tokio::settings::Config;
 
 use crate::support::{SECOND, ms};
 use crate::workloads::healthy::plan::{Overlay, Plan, Way, draw_overlay, pick};
