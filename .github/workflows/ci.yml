@@ -32,7 +32,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The programs of the releases are taken from the history.
+          # The programs of the last release are taken from the history.
           fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install "$LINT_TOOLCHAIN" --profile minimal --component clippy,rustfmt

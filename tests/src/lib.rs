@@ -5,8 +5,6 @@
 //! ([`Cluster::wait`]), and never sleep for a fixed time.
 
 mod probe;
-#[cfg(all(doctest, feature = "released-programs"))]
-pub mod released;
 mod simulated;
 mod tcp;
 
@@ -427,6 +425,12 @@ pub fn is_down(note: &Notification, node: NodeId) -> bool {
 pub fn is_joined(note: &Notification, node: NodeId) -> bool {
     matches!(note, Notification::MemberJoined { spec, .. } if spec.id() == node)
 }
+
+/// The examples in all documentation of the last release, which `.ci/released` extracts. One that
+/// fails means that a user's program breaks.
+#[cfg(all(doctest, feature = "released-programs"))]
+#[doc = include_str!("../released/programs/snippets.md")]
+pub struct Released;
 
 /// The examples of the README compile and run.
 #[cfg(doctest)]

@@ -48,7 +48,6 @@ impl Cluster {
         }
 
         let listed = Listed::default();
-        #[cfg(not(feature = "no-resolver"))]
         simulation.network().set_resolver({
             let listed = listed.clone();
             move |_, host| {

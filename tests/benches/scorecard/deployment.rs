@@ -118,13 +118,8 @@ impl Deployment {
     fn settings(self, machine: usize) -> String {
         let role = if machine < SERVERS { "server" } else { "client" };
         let join = Vec::from_iter((0..SERVERS).map(address));
-        let options = match cfg!(feature = "no-deployment") {
-            true => "",
-            false => {
-                "config.processes.hold_until_started = true\n\
-                 config.calls.refuse_queued_at_shutdown = true"
-            }
-        };
+        let options = "config.processes.hold_until_started = true\n\
+                       config.calls.refuse_queued_at_shutdown = true";
         format!(
             "advertise = ['{}']\ntags = ['{role}']\njoin = {join:?}\n{options}\n[config.manager.{}]",
             address(machine),
@@ -160,7 +155,7 @@ impl Ledger {
         let began = Instant::now();
         let is_for_pool = turn.is_multiple_of(2);
         let result = if is_for_pool {
-            call_pool(node, pool, number).await
+            call_pool(pool, number).await
         } else {
             let router = ServerRef::<Worker>::named(id(turn / 2 % NODES), router_name());
             node.server(router).call_with(&number, TIMEOUT).await
@@ -215,22 +210,8 @@ impl Ledger {
     }
 }
 
-#[cfg(not(feature = "no-deployment"))]
-async fn call_pool(_: &Node, pool: &Group, number: usize) -> Result<(), RequestError> {
+async fn call_pool(pool: &Group, number: usize) -> Result<(), RequestError> {
     pool.any::<Worker>().spread().with_timeout(TIMEOUT).call(&number).await
-}
-
-/// Before 0.1.10, a program had to choose the member itself.
-#[cfg(feature = "no-deployment")]
-async fn call_pool(node: &Node, pool: &Group, number: usize) -> Result<(), RequestError> {
-    let members = pool.processes().await.unwrap_or_default();
-    let Some(member) = members.get(number / 2 % members.len().max(1)) else {
-        return Err(partisan_tokio::CallError::NotSent(
-            partisan_tokio::membership::CommandError::Stopping,
-        )
-        .into());
-    };
-    node.server::<Worker>(*member).call_with(&number, TIMEOUT).await
 }
 
 impl Protocol for Worker {

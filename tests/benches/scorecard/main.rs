@@ -2,10 +2,6 @@
 //!
 //! `.ci/scorecard` builds and runs it, also against a release, so it uses only the public API.
 //! CONTRIBUTING.md explains the columns and the options.
-#![allow(
-    unexpected_cfgs,
-    reason = "`.ci/with-release` names what an old release lacks as features"
-)]
 
 mod cluster;
 #[path = "../common/mod.rs"]

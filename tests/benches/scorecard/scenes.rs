@@ -67,9 +67,7 @@ pub(crate) fn all() -> Vec<Scene> {
 
     let mut all = Vec::new();
     let mut add = |overlay, nodes, source, operation| {
-        if source != Name || cfg!(not(feature = "no-resolver")) {
-            all.push(Scene { overlay, source, nodes, latency: None, operation });
-        }
+        all.push(Scene { overlay, source, nodes, latency: None, operation });
     };
     // A partial view needs many nodes before its joins differ from those of a mesh.
     for (overlay, few, many) in [(Mesh, 7, 10), (HyParView, 12, 22), (Scamp, 12, 20), (Star, 8, 12)]

@@ -4,7 +4,7 @@
 //! has to compile. If it does not, put the new variant or field elsewhere: a new input of the node is a
 //! method, and a new control message travels in `ControlMessage::Custom`.
 //!
-//! The modules list every such type of 0.1.11. The functions below use those of 0.1.0 with
+//! The modules list every such type of the last release. The functions below use the main ones with
 //! the types of their fields.
 
 /// Matches each enum with these variants and no others, and each struct with these fields and no

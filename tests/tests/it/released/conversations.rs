@@ -1,32 +1,29 @@
-//! Nodes of the releases and present nodes form one cluster. The tests replay what a released
+//! Nodes of the last release and present nodes form one cluster. The tests replay what a released
 //! node sent when it met another one, and the present node answers.
 //!
 //! A recording has a line for each connection, which names the node that dialed it. Below it are
 //! the frames that the released node sent on this connection. The last one is a message.
+//!
+//! With `RECORD_CONVERSATIONS=FOLDER`, these tests write the present code's recordings to that folder.
 
 use std::collections::VecDeque;
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::{env, fs};
 
 use bytes::BytesMut;
 use hmac::{Hmac, KeyInit, Mac};
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, Secret};
-use partisan_proto::driver::host::Service;
-use partisan_proto::driver::process_host::{HostEvent, HostOptions, ProcessHost};
-use partisan_proto::interface::SpawnOptions;
-use partisan_proto::processes::behaviour::ServerProcess;
-use partisan_proto::processes::keyed::{KeyRouter, KeyedOptions};
-use partisan_proto::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
 use partisan_proto::types::{ConnectionId, Ticket};
-use partisan_proto::wire::{Confirm, ControlMessage, Decoded, Frame, Hello, ServerAt, decode};
+use partisan_proto::wire::{Confirm, ControlMessage, Decoded, Frame, Hello, decode};
 use partisan_proto::{
-    Action, Command, Config, Contact, Duration, Event, Incarnation, Instant, Node, NodeOptions,
-    NodeSpec, Notification, Outbox,
+    Action, Command, Config, Contact, Event, Incarnation, Instant, Node, NodeOptions, NodeSpec,
+    Notification, Outbox,
 };
 use sha2::Sha256;
 
-use super::release;
+use super::recorder::record;
+use super::{LAST_RELEASE, release};
 use crate::vectors::unhex;
 
 /// One connection of the recording.
@@ -58,9 +55,13 @@ impl Line {
     }
 }
 
-/// Reads the connections of a release's recorded conversation.
-fn recording(release: &Path, name: &str) -> Vec<Line> {
-    let text = fs::read_to_string(release.join("conversations").join(name)).unwrap();
+/// The recording of the last release that has this file name.
+fn released(name: &str) -> String {
+    fs::read_to_string(release(LAST_RELEASE).join("conversations").join(name)).unwrap()
+}
+
+/// Reads the connections of a recording.
+fn parse(text: &str) -> Vec<Line> {
     let mut lines: Vec<Line> = Vec::new();
     for line in text.lines() {
         if let Some(dialer) = line.strip_prefix("dialed by ") {
@@ -83,23 +84,23 @@ struct Present {
     told: Vec<Action>,
 }
 
+fn start(name: &str, port: u8, config: Config) -> Node {
+    let config = Arc::new(config);
+    let address = format!("127.0.0.1:{port}").parse().unwrap();
+    let name = format!("{name}@127.0.0.1").parse().unwrap();
+    let options = NodeOptions {
+        spec: NodeSpec::new(name, vec![address], &config.channels, vec![]).unwrap(),
+        incarnation: Incarnation(7),
+        seed: [port; 32],
+        snapshot: None,
+        manager: None,
+    };
+    Node::start(Instant::ZERO, options, config, &mut Outbox::default()).unwrap()
+}
+
 impl Present {
     fn start(config: Config) -> Self {
-        let config = Arc::new(config);
-        let address = "127.0.0.1:2".parse().unwrap();
-        let name = "present@127.0.0.1".parse().unwrap();
-        let options = NodeOptions {
-            spec: NodeSpec::new(name, vec![address], &config.channels, vec![]).unwrap(),
-            incarnation: Incarnation(7),
-            seed: [2; 32],
-            snapshot: None,
-            manager: None,
-        };
-
-        let mut outbox = Outbox::default();
-        let node = Node::start(Instant::ZERO, options, config, &mut outbox).unwrap();
-        outbox.actions.clear();
-        Self { node, outbox, told: Vec::new() }
+        Self { node: start("present", 2, config), outbox: Outbox::default(), told: Vec::new() }
     }
 
     /// Handles an event, and the frames with which the released node reacts.
@@ -136,10 +137,9 @@ impl Present {
 
 /// Replays a recording. The two nodes must become members of one cluster, and the message must
 /// arrive.
-fn replay(release: &Path, kind: &str, manager: ManagerConfig, present_joins: bool) -> Present {
-    let joiner = if present_joins { "present" } else { "released" };
-    let mut lines = recording(release, &format!("{kind}_{joiner}_joins.txt"));
-    let mut present = Present::start(Config { manager, ..Config::default() });
+fn replay(recording: &str, config: Config, present_joins: bool) {
+    let mut lines = parse(recording);
+    let mut present = Present::start(config);
 
     if present_joins {
         let command = Command::Join(Contact::at("127.0.0.1:1".parse().unwrap()));
@@ -163,86 +163,39 @@ fn replay(release: &Path, kind: &str, manager: ManagerConfig, present_joins: boo
     let hello =
         |action: &Action| matches!(action, Action::Deliver(message) if message.payload == "hello");
     assert!(present.told.iter().any(hello));
-    present
+}
+
+/// The file name of each conversation, the settings of its nodes, and whether the present one joins.
+fn conversations() -> impl Iterator<Item = (String, Config, bool)> {
+    let managers =
+        [("pluggable", ManagerConfig::default()), ("hyparview", HyParViewConfig::default().into())];
+    managers.into_iter().flat_map(|(kind, manager)| {
+        ["present", "released"].map(|joiner| {
+            let config = Config { manager: manager.clone(), ..Config::default() };
+            (format!("{kind}_{joiner}_joins.txt"), config, joiner == "present")
+        })
+    })
 }
 
 #[test]
-fn a_released_node_joins_a_present_one() {
-    for release in super::all() {
-        replay(&release, "pluggable", ManagerConfig::default(), false);
-        replay(&release, "hyparview", HyParViewConfig::default().into(), false);
+fn a_released_node_and_a_present_one_join_each_other() {
+    for (name, config, present_joins) in conversations() {
+        replay(&released(&name), config, present_joins);
     }
 }
 
 #[test]
-fn a_present_node_joins_a_released_one() {
-    for release in super::all() {
-        replay(&release, "pluggable", ManagerConfig::default(), true);
-        replay(&release, "hyparview", HyParViewConfig::default().into(), true);
-    }
-}
+fn the_conversations_of_the_present_code_can_be_recorded_and_replayed() {
+    for (name, config, present_joins) in conversations() {
+        let nodes = [start("released", 1, config.clone()), start("present", 2, config.clone())];
+        let recording = record(nodes, usize::from(present_joins));
 
-/// Both nodes vote, and the present one runs keyed servers, which these releases lack.
-#[test]
-fn a_released_node_gets_one_empty_request_for_keyed_servers_and_no_question_about_numbers() {
-    for release in [release("0.1.0"), release("0.1.1")] {
-        let Present { mut node, told, .. } =
-            replay(&release, "pluggable", ManagerConfig::default(), false);
-        let mut voters = vec![node.spec().name().clone()];
-        voters.extend(told.iter().filter_map(|action| match action {
-            Action::Notify(Notification::NodeUp { spec, .. }) => Some(spec.name().clone()),
-            _ => None,
-        }));
-        let mut host = ProcessHost::new(Instant::from_secs(1), &node, HostOptions::default());
-        let voters = LeaseOptions::new(&voters).length(Duration::from_secs(1));
-        let (leases, spawn) = Service::Leases(voters).program();
-        host.spawn(leases, spawn);
-        let options = KeyedOptions::new("rooms").unwrap().keep("lobby").unwrap();
-        let name = options.router_name().clone();
-        let create = |_| -> ServerProcess<LeaseServer> { unreachable!("there is no majority") };
-        let spawn = SpawnOptions { name: Some(name.clone()), ..SpawnOptions::default() };
-        host.spawn(Box::new(KeyRouter::new(options, create)), spawn);
-
-        let (mut probes, mut about_votes) = (Vec::new(), 0);
-        for frame in frames_in_two_seconds(&mut node, &mut host) {
-            match frame {
-                Frame::Request { header, payload } => match header.to {
-                    ServerAt::Name(to) if to == name => probes.push(payload),
-                    ServerAt::Name(to) if to.as_str() == LEASE_SERVER => about_votes += 1,
-                    to => panic!("{to:?}"),
-                },
-                Frame::Control(ControlMessage::Lease(message)) => {
-                    assert!(message.round < 1 << 63, "a question about numbers");
-                    about_votes += 1;
-                }
-                _ => {}
-            }
-        }
-        assert_eq!(probes, [""]);
-        assert!(about_votes > 0);
-    }
-}
-
-/// Runs the processes of a node whose peer is silent. Returns what the node sends.
-fn frames_in_two_seconds(node: &mut Node, host: &mut ProcessHost) -> Vec<Frame> {
-    let (mut out, mut frames) = (Outbox::default(), Vec::new());
-    for now in (0..20).map(|tenths| Instant::from_secs(1) + Duration::from_millis(100 * tenths)) {
-        let mut next = Some(HostEvent::Node(Event::Wake));
-        while let Some(event) = next {
-            match event {
-                HostEvent::Node(event) => host.handle(node, now, event, &mut out),
-                HostEvent::Ready(process) => host.run(now, process),
-                _ => {}
-            }
-            for action in out.actions.drain(..) {
-                if let Some(Action::Send { frame, .. }) = host.on_action(node, action) {
-                    frames.push(frame);
-                }
-            }
-            next = host.poll(now, node);
+        replay(&recording, config, present_joins);
+        if let Some(folder) = env::var_os("RECORD_CONVERSATIONS") {
+            fs::create_dir_all(&folder).unwrap();
+            fs::write(Path::new(&folder).join(name), recording).unwrap();
         }
     }
-    frames
 }
 
 /// The HMAC-SHA-256 of the transcript under the secret.
@@ -258,9 +211,9 @@ fn proof(secret: &str, role: u8, hellos: [&Hello; 2]) -> Option<[u8; 32]> {
 }
 
 /// The proofs depend on both hellos, and the present node's hello may change. So the proofs are not
-/// recorded. This test computes them as 0.1.0 does.
+/// recorded. This test computes them as the last release does.
 #[test]
-fn all_releases_prove_the_secret_in_the_same_way() {
+fn the_secret_is_proved_as_in_the_last_release() {
     let secret = "correct horse battery staple";
     let secret_config = Some(Secret(secret.to_owned()));
     let mut present = Present::start(Config { secret: secret_config, ..Config::default() });
@@ -273,7 +226,7 @@ fn all_releases_prove_the_secret_in_the_same_way() {
         });
         sent.collect::<Vec<Frame>>()
     };
-    let frames = recording(&release("0.1.0"), "pluggable_released_joins.txt").remove(0).frames;
+    let frames = parse(&released("pluggable_released_joins.txt")).remove(0).frames;
     let [Frame::Hello(theirs), Frame::Control(ControlMessage::Confirm(confirm)), ..] = &frames[..]
     else {
         panic!("the recording has no handshake")

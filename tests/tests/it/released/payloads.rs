@@ -1,8 +1,8 @@
-//! The payloads that the library's own processes of 0.1.1 send each other: leases, groups,
+//! The payloads that the library's own processes of the last release send each other: leases, groups,
 //! streams, supervisors and system requests. The golden vectors pin only the frames around them.
 //!
-//! Each line of `payloads.txt` has a name and the bytes that 0.1.1 wrote. The payloads that 0.1.2
-//! added have golden vectors, whose lines of that release must stay.
+//! Each line of `payloads.txt` has a name and the bytes that the release wrote. The other payloads
+//! have golden vectors, whose lines of that release must stay.
 
 use std::fmt::Debug;
 use std::fs;
@@ -29,13 +29,15 @@ use partisan_proto::{Duration, ExitReason, Incarnation, Instant, NodeId, Process
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::{LAST_RELEASE, release};
+
 const NODE: NodeId = NodeId::from_u64(0x0123_4567_89ab_cdef);
 const PROCESS: ProcessId =
     ProcessId { node: NODE, birth: Incarnation(1_700_000_000_000), serial: Serial(300) };
 
 #[test]
 fn the_library_s_own_processes_write_and_read_the_payloads_of_the_release() {
-    let released = fs::read_to_string(super::release("0.1.1").join("payloads.txt")).unwrap();
+    let released = fs::read_to_string(release(LAST_RELEASE).join("payloads.txt")).unwrap();
     let present = lines();
     for (present, released) in present.iter().zip(released.lines()) {
         assert_eq!(present, released);
@@ -45,17 +47,9 @@ fn the_library_s_own_processes_write_and_read_the_payloads_of_the_release() {
 
 /// Other tests compare the files in `tests/vectors` with the code, and may add lines to them.
 #[test]
-fn the_vectors_of_payloads_keep_the_lines_of_the_releases() {
-    let frozen = [
-        ("0.1.2", &["built_in.txt", "keyed.txt", "presence.txt", "topics.txt"][..]),
-        ("0.1.3", &["keyed.txt", "presence.txt"]),
-        ("0.1.4", &["interfaces.txt", "keyed.txt"]),
-        ("0.1.5", &["interfaces.txt"]),
-    ];
-    let files = frozen.iter().flat_map(|(it, files)| files.iter().map(move |file| (*it, *file)));
-
-    for (version, file) in files {
-        let released = super::release(version).join("tests/vectors").join(file);
+fn the_vectors_of_payloads_keep_the_lines_of_the_release() {
+    for file in ["built_in.txt", "interfaces.txt", "keyed.txt", "presence.txt", "topics.txt"] {
+        let released = release(LAST_RELEASE).join("vectors").join(file);
         // The core's package has the files that its unit tests read.
         let is_of_core = matches!(file, "presence.txt" | "topics.txt");
         let tests = if is_of_core { "../partisan-proto/tests" } else { "." };
@@ -64,7 +58,7 @@ fn the_vectors_of_payloads_keep_the_lines_of_the_releases() {
 
         let mut present = present.lines();
         for line in released.lines() {
-            assert!(present.any(|it| it == line), "{file} has lost a line of {version}: {line}");
+            assert!(present.any(|it| it == line), "{file} has lost a line of the release: {line}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The exhaustive types of the protocol in 0.1.1 to 0.1.11.
+//! The exhaustive types of the protocol in the last release.
 
 frozen! {
     partisan_proto {
@@ -292,7 +292,6 @@ frozen! {
     }
 }
 
-// Since 0.1.2.
 frozen! {
     partisan_proto::driver::built_in {
         struct Description { process names trap_exit links monitors watched_by timers waiting }
@@ -353,7 +352,6 @@ frozen! {
     }
 }
 
-// Since 0.1.3.
 frozen! {
     partisan_proto::driver::call {
         enum Turn { Begin Skip Refuse }

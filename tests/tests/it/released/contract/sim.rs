@@ -1,4 +1,4 @@
-//! The exhaustive types of the simulator in 0.1.1 to 0.1.11.
+//! The exhaustive types of the simulator in the last release.
 
 frozen! {
     partisan_sim::showcase::applications::actors {
