@@ -122,14 +122,14 @@
 
 #[cfg(feature = "tls")]
 #[doc(inline)]
-pub use crate::connections::tls;
-#[cfg_attr(not(api_check), doc(hidden))]
-pub use crate::messaging::fast_path;
+pub use crate::connections::for_drivers::tls;
+#[doc(hidden)]
+pub use crate::messaging::for_drivers::fast_path;
 #[doc(inline)]
 pub use crate::{
-    membership::discovery,
+    membership::for_drivers::discovery,
     node::{built_in, process_host},
-    processes::{call, host, mailbox},
+    processes::for_drivers::{call, host, mailbox},
 };
 
 pub mod queues {
@@ -143,12 +143,18 @@ pub mod queues {
     #[doc(inline)]
     pub use crate::{
         connections::{
-            FLUSH_DEADLINE, HEARD_EVERY, LaneShares, Overflow, Pending, QueueGauge, QueueLimits,
-            RecordFrame,
+            pending::{Overflow, Pending},
+            queue::{FLUSH_DEADLINE, HEARD_EVERY, QueueGauge, QueueLimits},
+            records::RecordFrame,
+            shares::LaneShares,
         },
-        interface::{HeldSenders, Receivers, Room, Share, SubscriberState},
-        messaging::broadcast::{Burst, Pace},
-        wire::detach,
+        interface::{
+            context::Receivers,
+            held::HeldSenders,
+            room::{Room, Share, SubscriberState},
+        },
+        messaging::broadcast::burst::{Burst, Pace},
+        wire::frames::detach,
     };
 }
 
@@ -158,28 +164,31 @@ pub use crate::node::readiness;
 pub mod services {
     //! A driver's side of groups, topics, leases and keyed servers.
 
-    #[doc(hidden)]
-    pub use crate::processes::offer::DirectDelivery;
-    #[doc(inline)]
-    pub use crate::processes::{
-        behaviour::TimeOfDay,
-        groups::{OFFER_PATIENCE, Recipient},
-        leases::Clocks,
-    };
     pub use crate::services::client::open_calls::OpenCalls;
-    #[doc(hidden)]
-    pub use crate::services::{
-        client::{any_call::AnyCall, running_timeout::RunningTimeout},
-        keyed::lanes::CallLanes,
-    };
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(inline)]
     pub use crate::{
-        processes::{
-            client::Downs,
-            groups::{Fanout, RECHECK},
-            keyed::{DirectCall, Locations, SharedLocations, nested_request},
-            offer::RunMailboxes,
-            topics::{CopyWay, Draft, WaitingCopy, record::EventRun},
+        processes::behaviour::TimeOfDay,
+        services::{
+            groups::{fanout::OFFER_PATIENCE, sending::Recipient},
+            leases::clocks::Clocks,
+        },
+    };
+    #[doc(hidden)]
+    pub use crate::{
+        processes::offer::{DirectDelivery, RunMailboxes},
+        services::{
+            client::{any_call::AnyCall, downs::Downs, running_timeout::RunningTimeout},
+            groups::fanout::Fanout,
+            keyed::{
+                lanes::CallLanes,
+                local::nested_request,
+                locations::{DirectCall, Locations, SharedLocations},
+            },
+            receiver_poll::RECHECK,
+            topics::{
+                draft::{CopyWay, Draft, WaitingCopy},
+                record::EventRun,
+            },
         },
         types::{log::NodeNames, rtt::RttEstimator},
     };

@@ -87,11 +87,7 @@ pub mod types;
 pub mod wire;
 
 mod node;
-mod old_paths;
 mod services;
-
-#[allow(deprecated)]
-pub use old_paths::*;
 
 // The crate root re-exports the items that most embedders use.
 #[doc(inline)]

@@ -79,7 +79,6 @@ pub mod draw;
 pub mod explore;
 pub mod measure;
 pub mod network;
-mod old_paths;
 pub mod picture;
 pub mod run;
 #[cfg(feature = "services")]
@@ -106,8 +105,6 @@ pub use network::latency::Latency;
 pub use network::rules::{InFlight, Verdict};
 #[doc(inline)]
 pub use network::{Cut, Death, NetworkOptions};
-#[allow(deprecated)]
-pub use old_paths::*;
 #[doc(inline)]
 pub use run::sparse::Sparse;
 #[doc(inline)]

@@ -97,7 +97,7 @@
 //! loop only if that order requires it, if an actor makes it, or if it is to a built-in function.
 //!
 //! A full send queue or mailbox applies backpressure: `send` waits and `try_send` fails.
-//! [`DriverConfig`] sets the limits of the queues. Three queues have no limit in bytes, because they
+//! [`DriverConfig`](settings::DriverConfig) sets the limits of the queues. Three queues have no limit in bytes, because they
 //! hold only data from your own code: timer payloads, the latest messages of monotonic channels,
 //! and the messages of tasks that wait in `send`.
 //!
@@ -125,7 +125,6 @@ mod driver;
 pub mod erlang;
 pub mod guide;
 mod io;
-mod old_paths;
 pub mod prelude;
 #[cfg(feature = "service")]
 mod service;
@@ -147,7 +146,6 @@ pub mod manual {
 // The root exports only what nearly every service uses. Everything else belongs in `subjects`.
 pub use api::Node;
 pub use api::calls::CallOptions;
-pub use api::events::NodeEvent;
 pub use api::groups::{AnyMember, Group, GroupError, MemberChanges};
 pub use api::keyed::Keyed;
 pub use api::pubsub::PubSub;
@@ -156,9 +154,9 @@ pub use api::topics::{Subscriber, Topic, TopicError};
 pub use api::{behaviour, process};
 pub use config::file::SettingsFile;
 pub use config::settings::Settings;
+pub use driver::events::NodeEvent;
 pub use driver::messaging::mailbox::{Mailbox, Message};
 pub use io::files::disk::Disk;
-pub use old_paths::*;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub use service::program;
@@ -166,6 +164,9 @@ pub use service::program;
 pub use service::{Service, ServiceError, ServiceOptions};
 pub use subjects::*;
 pub use types::error::{NodeError, SendError, StartError};
+// The manual and the examples of 0.1.12 import these from the root.
+#[doc(hidden)]
+pub use {calls::RequestError, membership::Address, testing::LocalCluster};
 
 /// The sans-IO core. It exports the types in this crate's signatures that are not re-exported here.
 pub use partisan_proto;

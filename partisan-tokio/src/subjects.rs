@@ -57,8 +57,8 @@ pub mod membership {
     };
 
     pub use crate::api::broadcasts::CostOracle;
-    pub use crate::api::events::{EventStream, Subscription};
     pub use crate::api::roster::RosterEvents;
+    pub use crate::driver::events::EventStream;
     pub use crate::driver::view::View;
     pub use crate::io::files::store::Recovered;
 

@@ -50,7 +50,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::config::Config;
-use crate::types::planted::ExtraBug;
+use crate::types::planted::Bug;
 use crate::types::{ChannelId, ChannelSpec, ConnectionId, Duration, Instant, Refusal};
 
 /// How often a lane is reopened at most within the minimum backoff. Without this limit, one that is
@@ -266,7 +266,7 @@ impl PeerChannels {
         self.lanes[index].state = LaneState::Closed;
 
         outputs.push(Output::LaneDown { lane: id, connection });
-        if !self.is_up(id.channel) || ExtraBug::ChannelDownWithOpenLane.is_planted() {
+        if !self.is_up(id.channel) || Bug::ChannelDownWithOpenLane.is_planted() {
             outputs.push(Output::ChannelDown { channel: id.channel });
         }
     }

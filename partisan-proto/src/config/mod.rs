@@ -193,7 +193,7 @@ pub struct ConnectionsConfig {
     /// 16 MiB.
     pub max_frame: u32,
     /// The maximum number of accepted connections whose handshake is not complete. For each further
-    /// one the node closes [one of them](crate::connections::Pending). Default 256.
+    /// one the node closes [one of them](crate::driver::queues::Pending). Default 256.
     pub max_pending: usize,
     /// The maximum number of connections of all kinds. At this limit, the node closes accepted
     /// connections immediately and dials no others. Default 65,536.

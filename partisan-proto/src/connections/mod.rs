@@ -61,13 +61,13 @@ pub(crate) mod manager_check;
 pub(crate) mod merging;
 mod on_demand;
 mod peers;
-mod pending;
+pub(crate) mod pending;
 mod proof;
-mod queue;
-mod records;
+pub(crate) mod queue;
+pub(crate) mod records;
 mod round_trips;
 mod session;
-mod shares;
+pub(crate) mod shares;
 mod table;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -75,13 +75,11 @@ pub(crate) mod tests;
 // The public documentation lists driver APIs only under `crate::driver`.
 #[cfg(feature = "tls")]
 #[path = ""]
-mod for_drivers {
+pub(crate) mod for_drivers {
     pub mod tls;
 }
 #[cfg(feature = "tls")]
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use for_drivers::tls;
+pub(crate) use for_drivers::tls;
 
 #[doc(no_inline)]
 pub use crate::interface::{Lanes, PeerRoutes, Routes};
@@ -90,10 +88,7 @@ pub use on_demand::OnDemandCounters;
 pub(crate) use on_demand::{Need, Users};
 pub use round_trips::RoundTrips;
 
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use {
-    pending::{Overflow, Pending},
+pub(crate) use {
     queue::{FLUSH_DEADLINE, HEARD_EVERY, QueueGauge, QueueLimits},
     records::RecordFrame,
     shares::LaneShares,
@@ -122,7 +117,7 @@ use crate::wire::Frame;
 // The order of the fields in memory matters: most frames need only the engine's table.
 #[derive(Debug)]
 #[repr(C)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct Connections {
     engine: Engine,
     identity: Identity,

@@ -135,7 +135,7 @@ pub enum Event {
     /// The clock reached [`Outbox::wake_at`](crate::Outbox::wake_at). An early event does no harm.
     Wake,
     /// Like [`Event::Accepted`], with the peer's address. It lets the node keep idle connections
-    /// from one address from locking out other peers ([`Pending`](crate::connections::Pending)).
+    /// from one address from locking out other peers ([`Pending`](crate::driver::queues::Pending)).
     AcceptedFrom {
         /// The new connection.
         connection: ConnectionId,

@@ -7,12 +7,12 @@ mod call;
 pub(crate) mod call_counters;
 mod change;
 mod command;
-mod context;
+pub(crate) mod context;
 pub(crate) mod declaration;
 mod describe;
 mod environment;
 mod event;
-mod held;
+pub(crate) mod held;
 mod log;
 pub(crate) mod marked;
 mod neighbors;
@@ -20,7 +20,7 @@ mod notification;
 mod on_demand;
 mod process;
 mod question;
-mod room;
+pub(crate) mod room;
 mod routes;
 mod snapshot;
 mod spread;
@@ -59,9 +59,7 @@ pub(crate) use spread::Dissemination;
 pub use timers::{BroadcastTimer, Timer, Timers};
 
 pub(crate) use transport::{RelayTransport, SEND_QUEUE_BYTES, Transport};
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use {
+pub(crate) use {
     context::Receivers,
     held::HeldSenders,
     room::{Room, Share, SubscriberState},

@@ -295,14 +295,6 @@ impl Routes {
         }
     }
 
-    /// The old name of [`Routes::membership_connection`].
-    #[deprecated(note = "renamed to `membership_connection`")]
-    #[doc(hidden)]
-    #[must_use]
-    pub fn anchor(&self, node: NodeId) -> Option<ConnectionId> {
-        self.membership_connection(node)
-    }
-
     fn set(&mut self, node: NodeId, route: Route) {
         self.version += 1;
         self.peers.insert(node, route);

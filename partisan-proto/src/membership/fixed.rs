@@ -28,10 +28,6 @@
 //! listed it since. So does a peer of unknown origin, but the node warns at each start if the
 //! configuration lacks it.
 
-#[deprecated(note = "renamed to `Static`")]
-#[doc(hidden)]
-pub use self::Static as Fixed;
-
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

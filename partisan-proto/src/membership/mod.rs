@@ -208,12 +208,10 @@ pub(crate) mod testing;
 
 // This private wrapper makes rustdoc show `discovery` only under `crate::driver`.
 #[path = ""]
-mod for_drivers {
+pub(crate) mod for_drivers {
     pub mod discovery;
 }
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use for_drivers::discovery;
+pub(crate) use for_drivers::discovery;
 
 #[doc(no_inline)]
 pub use crate::types::Member;

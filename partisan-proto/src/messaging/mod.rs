@@ -53,11 +53,9 @@ mod share;
 
 // This indirection makes rustdoc list the driver API only under `crate::driver`.
 #[path = ""]
-mod for_drivers {
+pub(crate) mod for_drivers {
     pub mod fast_path;
 }
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use for_drivers::fast_path;
+pub(crate) use for_drivers::fast_path;
 
 pub(crate) use partitions::Partitions;

@@ -2,7 +2,7 @@
 
 use super::{Output, Turn};
 use crate::interface::Lane;
-use crate::types::planted::ExtraBug;
+use crate::types::planted::Bug;
 use crate::types::{ExitReason, ProcessId, Serial};
 use crate::wire::{ProcessAt, ProcessMessage, TargetAt};
 
@@ -82,7 +82,7 @@ impl Turn<'_> {
             return self.send_exit(to, other, ExitReason::NoProcess);
         };
         // Race: the peer sent this `Link` before it received our `Unlink`. Both ends stay unlinked.
-        if self.links.is_unlinking(process, other) && !ExtraBug::AcceptsCrossedLink.is_planted() {
+        if self.links.is_unlinking(process, other) && !Bug::AcceptsCrossedLink.is_planted() {
             return;
         }
         if let Err(reason) = self.add_end(process, other) {

@@ -84,7 +84,7 @@ impl Node {
     /// Whether a process is one of Partisan's built-in servers, or a helper of one. For drivers
     /// that have their own [`CallTable`].
     #[must_use]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn is_library_process(&self, process: Serial) -> bool {
         self.optional.get().is_some_and(|parts| parts.processes.is_of_library(process))
     }

@@ -332,14 +332,14 @@ impl Node {
 
     /// The estimator from which the node's services derive their timeouts.
     #[must_use]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn rtt_estimator(&self) -> RttEstimator {
         self.connections.rtt.clone()
     }
 
     /// The names by which the node's services refer to nodes in the log.
     #[must_use]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn names(&self) -> NodeNames {
         self.names.clone()
     }

@@ -86,14 +86,12 @@ pub(crate) mod testing;
 
 // The documentation lists the modules for drivers only under `crate::driver`.
 #[path = ""]
-mod for_drivers {
+pub(crate) mod for_drivers {
     pub mod call;
     pub mod host;
     pub mod mailbox;
 }
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use for_drivers::{call, host, mailbox};
+pub(crate) use for_drivers::{call, host, mailbox};
 
 pub use offer::Offer;
 pub use process::*;

@@ -18,7 +18,7 @@ pub(crate) const ROOM_NUMBER: u64 = 0;
 /// [`ActorContext::offering`](super::ActorContext::offering).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 #[doc(alias = "try_send")]
 pub struct Offer {
     /// The receiver.
@@ -73,7 +73,7 @@ pub(crate) fn turn_at(signal: &Signal) -> Option<Serial> {
 /// Batch delivery to local mailboxes, for a driver that can store an [`EventRun`] (a *run* of
 /// consecutive publications) as one entry. It then locks a mailbox once per run. See
 /// [`Runner::share_mailboxes`](super::host::Runner::share_mailboxes).
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub trait RunMailboxes: Debug + Send + Sync + RefUnwindSafe {
     /// Whether the mailbox of a process [has capacity](super::mailbox::Admission::has_room_for) for
     /// a run.

@@ -196,7 +196,7 @@ impl AsRef<[u8]> for Piece {
 /// cause page faults. The pool keeps as many buffers as were in flight at one time, and never much
 /// more than a window.
 #[derive(Debug)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 #[doc(alias = "buffer pool")]
 pub struct PiecePool {
     /// An empty handle to the memory of each piece, oldest first.

@@ -15,7 +15,7 @@ pub mod groups;
 pub mod keyed;
 pub mod leases;
 mod library_call;
-mod receiver_poll;
+pub(crate) mod receiver_poll;
 pub(crate) mod startup;
 pub mod topics;
 

@@ -13,7 +13,7 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, ProcessId, ReplyTo, Serial, read_flat};
 
 /// How often a blocked sender checks whether the receiver that blocks it has left.
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub const RECHECK: Duration = Duration::from_millis(250);
 
 /// The first byte of a [`ReceiverPoll`]. No other call to a group or topic server begins with it.

@@ -374,10 +374,6 @@ impl Incarnation {
     pub const MAX: Self = Self(1 << 62);
 
     /// The old name of [`Self::MAX`].
-    #[deprecated(note = "renamed to `MAX`")]
-    #[doc(hidden)]
-    pub const MOST: Self = Self::MAX;
-
     /// Returns the next incarnation. It saturates at [`Incarnation::MAX`], because peers could not
     /// decode a greater one, and the node could not read it from its own snapshot.
     #[must_use]
@@ -470,10 +466,6 @@ impl Epoch {
     pub const MAX: Self = Self(1 << 62);
 
     /// The old name of [`Self::MAX`].
-    #[deprecated(note = "renamed to `MAX`")]
-    #[doc(hidden)]
-    pub const MOST: Self = Self::MAX;
-
     /// The epoch after this one, or `None` after [`Epoch::MAX`].
     #[must_use]
     pub fn next(self) -> Option<Self> {

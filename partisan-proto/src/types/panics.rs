@@ -13,7 +13,7 @@ pub type Catch = fn(&mut dyn FnMut()) -> Result<(), String>;
 /// # Errors
 /// The text of the panic.
 #[inline]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub fn catch_panic(code: &mut dyn FnMut()) -> Result<(), String> {
     #[cfg(any(test, feature = "std"))]
     let outcome = std::panic::catch_unwind(core::panic::AssertUnwindSafe(code));
@@ -25,7 +25,7 @@ pub fn catch_panic(code: &mut dyn FnMut()) -> Result<(), String> {
 /// Runs application code outside a step, such as a `Drop`. `None` if it panics and
 /// [`catch_panic`] catches that. For drivers.
 #[inline]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub fn caught<T>(code: impl FnOnce() -> T) -> Option<T> {
     #[cfg(any(test, feature = "std"))]
     return std::panic::catch_unwind(core::panic::AssertUnwindSafe(code)).ok();
@@ -37,7 +37,7 @@ pub fn caught<T>(code: impl FnOnce() -> T) -> Option<T> {
 ///
 /// # Errors
 /// The failure of the code, or [`Failure::Exited`] with the text of its panic.
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub fn catch_as_failure<T>(
     catch: Catch,
     mut code: impl FnMut() -> Result<T, Failure>,
@@ -49,7 +49,7 @@ pub fn catch_as_failure<T>(
 
 /// The text of a panic that was caught.
 #[must_use]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub fn panic_text(panic: &(dyn core::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message").into()

@@ -45,12 +45,6 @@ pub enum Bug {
     HashOrder,
     /// A mailbox that has drained does not tell its paused senders to resume.
     NeverResumes,
-}
-
-/// A further deliberate bug. New ones go here, because [`Bug`] is released and exhaustive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ExtraBug {
     /// A call to any member of a group tries another member after its connection was lost.
     RetriesAfterLostConnection,
     /// A call whose lane closes is reported as not sent, although the peer has sent no go-away.
@@ -59,13 +53,6 @@ pub enum ExtraBug {
     ChannelDownWithOpenLane,
     /// A node accepts a link that has crossed its own unlink, so only one end is linked.
     AcceptsCrossedLink,
-}
-
-#[cfg(not(feature = "unstable-planted-bugs"))]
-impl ExtraBug {
-    pub(crate) const fn is_planted(self) -> bool {
-        false
-    }
 }
 
 #[cfg(not(feature = "unstable-planted-bugs"))]
@@ -82,36 +69,18 @@ mod switch {
     use core::cell::Cell;
     use core::hash::{BuildHasher, Hash};
 
-    use super::{Bug, ExtraBug};
+    use super::Bug;
 
     std::thread_local! {
-        static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) };
-    }
-
-    #[derive(Clone, Copy, PartialEq, Eq)]
-    enum Planted {
-        Bug(Bug),
-        Extra(ExtraBug),
+        static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
     }
 
     /// Restores the earlier state of the switch, also after a panic.
-    struct Restore(Option<Planted>);
+    struct Restore(Option<Bug>);
 
     impl Drop for Restore {
         fn drop(&mut self) {
             PLANTED.set(self.0);
-        }
-    }
-
-    impl ExtraBug {
-        /// Until the result is dropped, every node that runs on this thread has the bug.
-        #[must_use]
-        pub fn plant_until_dropped(self) -> impl Drop {
-            Restore(PLANTED.replace(Some(Planted::Extra(self))))
-        }
-
-        pub(crate) fn is_planted(self) -> bool {
-            PLANTED.get() == Some(Planted::Extra(self))
         }
     }
 
@@ -125,11 +94,11 @@ mod switch {
         /// Until the result is dropped, every node that runs on this thread has the bug.
         #[must_use]
         pub fn plant_until_dropped(self) -> impl Drop {
-            Restore(PLANTED.replace(Some(Planted::Bug(self))))
+            Restore(PLANTED.replace(Some(self)))
         }
 
         pub(crate) fn is_planted(self) -> bool {
-            PLANTED.get() == Some(Planted::Bug(self))
+            PLANTED.get() == Some(self)
         }
 
         /// If the bug is planted, shuffles the items nondeterministically.

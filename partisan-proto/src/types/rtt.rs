@@ -20,7 +20,7 @@ pub(crate) const MAX_SCALED: Duration = Duration::from_secs(12);
 /// A driver passes it from [`Node::rtt_estimator`](crate::Node::rtt_estimator) to
 /// [`Runner::set_rtt_estimator`](crate::processes::host::Runner::set_rtt_estimator).
 #[derive(Clone, Debug, Default)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct RttEstimator {
     /// Zero before the first sample. Only the node writes it.
     micros: Arc<AtomicU32>,

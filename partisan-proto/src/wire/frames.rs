@@ -95,7 +95,7 @@ impl Frames {
     /// The run has at most `max_frames` frames and `max_bytes` bytes, unless it is one large frame.
     /// Returns `None` if the next frame is of another kind, is compressed or has a bad destination.
     #[inline]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn take_reliable(&mut self, max_frames: usize, max_bytes: usize) -> Option<ReliableRun> {
         if peek_kind(self.undecoded()) == Some(RELIABLE) {
             self.take_run(max_frames, max_bytes)
@@ -125,7 +125,7 @@ impl Frames {
     /// Like [`Frames::take_reliable`], for [`Frame::Broadcast`] frames of one handler. A batch counts
     /// as its messages against `max_frames`.
     #[inline]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn take_broadcasts(&mut self, max_frames: usize, max_bytes: usize) -> Option<BroadcastRun> {
         let (mut bytes, (handler, mut messages)) = peek_broadcast(self.undecoded())?;
         let mut count = 1;
@@ -270,7 +270,7 @@ impl Iterator for Frames {
 /// Consecutive reliable messages for one destination, returned by [`Frames::take_reliable`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct ReliableRun {
     /// The receiver of all of them.
     pub destination: Destination,
@@ -285,7 +285,7 @@ pub struct ReliableRun {
 /// Consecutive broadcasts for one handler, returned by [`Frames::take_broadcasts`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct BroadcastRun {
     /// The handler of all of them.
     pub handler: HandlerId,

@@ -56,7 +56,7 @@ mod delivery;
 mod discovery;
 mod flow;
 mod frame;
-mod frames;
+pub(crate) mod frames;
 mod hash;
 mod header;
 mod hello;
@@ -115,12 +115,6 @@ pub(crate) use frames::peek_process_message;
 pub use frames::{BroadcastRun, Frames, ReliableRun};
 pub use hash::StableHasher;
 pub use hello::{FEATURE_TLS, Hello, Nonce, PROTOCOL_VERSION, Role, VersionRange};
-#[deprecated(note = "renamed to `DisconnectReason`")]
-#[doc(hidden)]
-pub use hyparview::DisconnectReason as Parting;
-#[deprecated(note = "renamed to `Priority`")]
-#[doc(hidden)]
-pub use hyparview::Priority as Wish;
 pub use hyparview::{
     Costs, Declined, DisconnectReason, HyParViewMessage, Introductions, MAX_INTRODUCTIONS,
     MAX_PATH, NeighborAccept, NeighborDecline, NeighborEnd, NeighborRequest, Optimize, Priority,
@@ -147,9 +141,6 @@ pub(crate) use progress::{
     MAX_TRAFFIC_HANDLERS, Progress, RangeList, SUMMARY_BUCKETS, StatusKind, Traffic,
 };
 pub use refuse::Refuse;
-#[deprecated(note = "renamed to `RelayedFrame`")]
-#[doc(hidden)]
-pub use relay::RelayedFrame as Cargo;
 pub use relay::{
     MAX_RELAY_HEADER, MAX_RELAY_TTL, RelayFailure, RelayHeader, RelayId, RelayMessage, RelayNotice,
     RelayedFrame,
@@ -158,6 +149,4 @@ pub use scamp::{Introduction, ScampMessage};
 pub use star::{StarMessage, StarPiece};
 pub use tls::{MAX_CERTIFICATE, MAX_CHAIN, MAX_SIGNATURE, RenewedCertificate, tls_protocol};
 
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use frames::detach;
+pub(crate) use frames::detach;

@@ -9,17 +9,17 @@
 //! documented only in their source. In your own code, use keyed servers, topics, leases and
 //! `BroadcastStore` instead.
 
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub mod actors;
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub mod cache;
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub mod chat;
 pub mod groups;
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub mod kv;
 pub mod leases;
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub mod router;
 pub mod streams;
 #[cfg(test)]

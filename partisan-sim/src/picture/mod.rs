@@ -21,9 +21,6 @@ pub use curves::{Chart, Curve};
 pub use heat::heat_map;
 pub use histogram::Bars;
 pub use layout::Layout;
-#[allow(deprecated)]
-#[doc(hidden)]
-pub use overlay::MOST_NODES;
 pub use overlay::{Coloring, MAX_NODES, overlay};
 pub(crate) use space_time::name as frame_name;
 pub use space_time::{Message, Seen, SpaceTime};

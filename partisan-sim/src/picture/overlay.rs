@@ -10,11 +10,6 @@ use crate::measure::Overlay;
 /// map.
 pub const MAX_NODES: usize = 2_000;
 
-/// The old name of [`MAX_NODES`].
-#[deprecated(note = "renamed to `MAX_NODES`")]
-#[doc(hidden)]
-pub const MOST_NODES: usize = MAX_NODES;
-
 /// The meaning of the color of a node.
 #[derive(Clone, Debug)]
 pub enum Coloring {

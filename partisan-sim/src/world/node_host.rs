@@ -195,14 +195,6 @@ impl NodeHost {
         self.env.starts
     }
 
-    /// The same as [`NodeHost::starts`].
-    #[deprecated(note = "renamed to `starts`")]
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn births(&self) -> u32 {
-        self.starts()
-    }
-
     /// Whether the node is live but paused: it handles no events.
     #[must_use]
     pub const fn is_paused(&self) -> bool {

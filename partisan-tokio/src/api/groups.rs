@@ -152,7 +152,7 @@ impl Node {
     /// The numbers of groups and members, which are zero until the node uses groups. This blocks on
     /// the group server's lock, which the server holds while it handles one input.
     #[must_use]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn group_counts(&self) -> GroupCounts {
         self.driver.services.groups.get().map(|server| server.read().counts()).unwrap_or_default()
     }

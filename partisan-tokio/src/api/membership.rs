@@ -7,13 +7,13 @@ use partisan_proto::connections::{ConnectionInfo, PeerInfo};
 use partisan_proto::membership::{JoinInfo, Views};
 use partisan_proto::types::Instance;
 use partisan_proto::{
-    Address, Answer, ChannelId, Command, CommandError, Contact, Member, NodeId, NodeName, NodeSpec,
+    Address, Answer, Command, CommandError, Contact, Member, NodeId, NodeName, NodeSpec,
 };
 
 use crate::api::Node;
-use crate::api::events::{Edge, EventStream, NodeEvent, Subscription, Watched, watch};
 use crate::api::sending::Recipient;
 use crate::driver::event_loop::LoopRequest;
+use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::view::View;
 use crate::types::error::NodeError;
 
@@ -133,61 +133,6 @@ impl Node {
         // Pay afterward, so that this costs nothing as an idle branch of a `select!`.
         self.budget.spend().await;
         ended.unwrap_or(Err(NodeError::Deadline))
-    }
-
-    /// Calls `callback` each time a session with `node` begins, or with any node for `None`
-    /// (`on_up` of Partisan's peer service). The callback runs on the caller's runtime, and moves to
-    /// the node's runtime if that one ends.
-    #[cfg_attr(not(api_check), doc(hidden))]
-    pub fn on_up(
-        &self,
-        node: Option<NodeId>,
-        callback: impl FnMut(NodeId) + Send + 'static,
-    ) -> Subscription {
-        self.on(Edge::Up, node, None, callback)
-    }
-
-    /// Like [`Node::on_up`], each time a session ends.
-    #[cfg_attr(not(api_check), doc(hidden))]
-    pub fn on_down(
-        &self,
-        node: Option<NodeId>,
-        callback: impl FnMut(NodeId) + Send + 'static,
-    ) -> Subscription {
-        self.on(Edge::Down, node, None, callback)
-    }
-
-    /// Like [`Node::on_up`], each time the first lane of `channel` opens.
-    #[cfg_attr(not(api_check), doc(hidden))]
-    pub fn on_channel_up(
-        &self,
-        channel: ChannelId,
-        node: Option<NodeId>,
-        callback: impl FnMut(NodeId) + Send + 'static,
-    ) -> Subscription {
-        self.on(Edge::Up, node, Some(channel), callback)
-    }
-
-    /// Like [`Node::on_up`], each time the last lane of `channel` closes.
-    #[cfg_attr(not(api_check), doc(hidden))]
-    pub fn on_channel_down(
-        &self,
-        channel: ChannelId,
-        node: Option<NodeId>,
-        callback: impl FnMut(NodeId) + Send + 'static,
-    ) -> Subscription {
-        self.on(Edge::Down, node, Some(channel), callback)
-    }
-
-    fn on(
-        &self,
-        edge: Edge,
-        node: Option<NodeId>,
-        channel: Option<ChannelId>,
-        callback: impl FnMut(NodeId) + Send + 'static,
-    ) -> Subscription {
-        let watched = Watched { edge, node, channel };
-        watch(&self.driver, watched, callback)
     }
 }
 

@@ -49,7 +49,6 @@ mod faults;
 
 mod client;
 pub(crate) mod cluster;
-pub(crate) mod events;
 mod receiving;
 pub(crate) mod simulated;
 

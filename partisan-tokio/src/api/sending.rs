@@ -213,7 +213,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::send`].
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub async fn send_bytes_to(
         &self,
         target: impl Into<Target>,
@@ -525,7 +525,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::try_send`].
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn try_send_bytes(
         &self,
         to: impl Into<Recipient>,

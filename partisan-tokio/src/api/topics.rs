@@ -119,7 +119,7 @@ impl Node {
     /// The numbers of topics and subscribers, which are zero until the node uses topics. This
     /// blocks on the topic server's lock, which the server holds while it handles one input.
     #[must_use]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn topic_counts(&self) -> TopicCounts {
         self.driver.services.topics.get().map(|server| server.read().counts()).unwrap_or_default()
     }

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use partisan_proto::processes::behaviour::supervisor::{ChildSpec, Strategy};
-use partisan_proto::processes::behaviour::{Supervisor, SupervisorProcess};
+use partisan_proto::processes::behaviour::{ServerProcess, Supervisor, SupervisorProcess};
 use partisan_proto::processes::groups::{GROUP_SERVER, GroupServer, NAME_LOST, Value, ValueError};
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
 use partisan_tokio::process::{Input, Process, Signal, SpawnOptions};
 use partisan_tokio::settings::{Config, DriverConfig};
 use partisan_tokio::testing::SimulatedNetwork;
-use partisan_tokio::{ExitReason, Group, GroupError, MemberChange, Node, ProcessId, SendOptions};
+use partisan_tokio::{
+    ExitReason, Group, GroupError, MemberChange, Node, ProcessId, ProcessName, SendOptions,
+};
 use tokio::sync::mpsc;
 
 use crate::support::{DEADLINE, eventually, joined, pair, pass, simulated, simulated_pair, soon};
@@ -182,7 +184,8 @@ async fn a_group_send_goes_once_to_each_node_and_stops_waiting_at_its_deadline()
 async fn groups_work_with_a_server_that_the_application_has_started() {
     let cluster = simulated(1, 1, Config::default()).await;
     let node = cluster.node(0);
-    node.start_named_server(GROUP_SERVER.parse().unwrap(), GroupServer::default()).await.unwrap();
+    let name: ProcessName = GROUP_SERVER.parse().unwrap();
+    node.start_server_with(name, ServerProcess::new(GroupServer::default())).await.unwrap();
     let group = node.group("all").await.unwrap();
     let (one, mut heard) = listener(node).await;
 

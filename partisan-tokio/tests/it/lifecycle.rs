@@ -1,8 +1,6 @@
 //! Starting and stopping nodes, joining, and restarting after a crash.
 
 use std::fs;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, mpsc};
 
 use crate::support::{
     DEADLINE, address, config, contact, name, notified, pair, reserved_address, settings, soon,
@@ -123,49 +121,6 @@ async fn a_killed_node_is_noticed_and_returns_on_another_port_as_one_member() {
         node.wait_until(DEADLINE, replaced).await.unwrap();
     }
     cluster.await_members(&[0, 1, 2], DEADLINE).await.unwrap();
-}
-
-#[tokio::test]
-async fn callbacks_are_called_until_their_subscriptions_are_dropped() {
-    let (a, b) = pair().await;
-    let (told, heard) = mpsc::channel();
-    let bulk = a.channel("bulk").unwrap();
-    let tell = |text: &'static str| {
-        let told = told.clone();
-        move |_| told.send(text).unwrap()
-    };
-
-    let panics = Arc::new(AtomicUsize::new(0));
-    let panics_here = Arc::clone(&panics);
-    let _panicking = a.on_down(None, move |_| {
-        panics_here.fetch_add(1, Ordering::SeqCst);
-        panic!("contained");
-    });
-    let _down = a.on_down(Some(b.id()), tell("down"));
-    let _up = a.on_up(None, tell("up"));
-    let _channel = a.on_channel_down(bulk, None, tell("channel down"));
-    drop(a.on_down(None, tell("never")));
-    let _other = a.on_down(Some(a.id()), tell("never"));
-
-    let mut all = Vec::new();
-    for round in 1..=2 {
-        let mut events = a.events();
-        a.disconnect(b.id()).await.unwrap();
-        let full = |event: &Notification| matches!(event, Notification::FullyConnected { .. });
-        notified(&mut events, full).await;
-        soon(async {
-            // Each round reports "down", "channel down" and "up".
-            while all.len() < 3 * round {
-                all.extend(heard.try_iter());
-                tokio::task::yield_now().await;
-            }
-        })
-        .await;
-        assert_eq!(panics.load(Ordering::SeqCst), round);
-    }
-
-    all.sort_unstable();
-    assert_eq!(all, ["channel down", "channel down", "down", "down", "up", "up"]);
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Replays the committed fuzz corpus: every input in the long tier, and a sample in the quick tier.
 
 use partisan_fuzz::corpus;
-use partisan_proto::types::planted::ExtraBug;
+use partisan_proto::types::planted::Bug;
 use partisan_sim::tier;
 
 #[test]
@@ -18,10 +18,7 @@ fn every_committed_fuzzer_input_passes() {
 
 #[test]
 fn the_targets_of_single_machines_find_their_planted_bugs() {
-    let bugs = [
-        ("channels", ExtraBug::ChannelDownWithOpenLane),
-        ("monitors", ExtraBug::AcceptsCrossedLink),
-    ];
+    let bugs = [("channels", Bug::ChannelDownWithOpenLane), ("monitors", Bug::AcceptsCrossedLink)];
     for (name, bug) in bugs {
         let (_, target) = partisan_fuzz::TARGETS.iter().find(|(it, _)| *it == name).unwrap();
         let inputs = corpus::read(name).unwrap();

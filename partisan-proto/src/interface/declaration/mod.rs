@@ -115,7 +115,7 @@ pub(crate) enum ServerName {
 /// Whether this is the name of a [`Service`](crate::driver::host::Service), or of a router of
 /// [keyed servers](crate::processes::keyed).
 #[must_use]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub fn is_service(name: &str) -> bool {
     Declaration::of_server(name).is_some()
 }

@@ -53,10 +53,6 @@ mod tests;
 
 pub use roles::{Acceptance, Role, acceptance};
 
-#[deprecated(note = "renamed to `ClientServer`")]
-#[doc(hidden)]
-pub use self::ClientServer as Star;
-
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

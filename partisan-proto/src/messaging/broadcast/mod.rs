@@ -145,7 +145,7 @@
 //! | The node's events and log | `Notification::BroadcastsMissed`, with the sender |
 
 mod ages;
-mod burst;
+pub(crate) mod burst;
 mod consumers;
 mod control;
 mod engine;
@@ -164,9 +164,7 @@ mod trees;
 
 pub use info::{BroadcastCounters, BroadcastFlow, BroadcastTree};
 
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use burst::{Burst, Pace};
+pub(crate) use burst::{Burst, Pace};
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -168,7 +168,7 @@ mod stamp;
 mod tests;
 mod times;
 
-pub use crate::interface::Receivers;
+pub use crate::interface::context::Receivers;
 
 pub(crate) use progress::{is_probe, probed_lane};
 pub(crate) use relay_path::is_relayed_probe;

@@ -159,10 +159,6 @@ pub mod __private {
     )]
     pub trait OneInterfacePerServerType: Send {}
 
-    #[deprecated(note = "renamed to `OneInterfacePerServerType`")]
-    #[doc(hidden)]
-    pub use OneInterfacePerServerType as Server;
-
     /// An alias for [`Term`] with a diagnostic that explains the most common mistake.
     #[diagnostic::on_unimplemented(
         message = "`{Self}` cannot be sent between nodes",

@@ -21,7 +21,7 @@ use crate::types::{Duration, Instant, ProcessName, ReplyTo, Serial, TraceParent}
 
 /// An actor's access to the call tables of a multi-threaded driver; for drivers. See
 /// [`Runner::share_callers`](crate::processes::host::Runner::share_callers).
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub trait SharedCallers: Send + Sync + RefUnwindSafe {
     /// Calls [`CallTable::take_request`](super::CallTable::take_request) and
     /// [`CallTable::trace_of`](super::CallTable::trace_of) under one lock, on the table that holds

@@ -68,7 +68,7 @@ impl Purpose {
 /// The bytes that a frame counts toward the queue limit while it is queued behind calls. For
 /// drivers.
 #[must_use]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub fn follower_bytes(frame: &Frame) -> usize {
     FRAME_OVERHEAD + frame.payload_frame_len()
 }

@@ -20,7 +20,7 @@ use super::selection::Closed;
 use super::{CallDriver, CallRoute, CallTable, Calls};
 use crate::interface::Routes;
 use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::planted::ExtraBug;
+use crate::types::planted::Bug;
 use crate::types::{
     CallError, CommandError, ConnectionId, Failure, Incarnation, NodeId, ReplyTo, RequestId,
     read_whole, write_whole,
@@ -121,7 +121,7 @@ impl ReplyLedger {
     }
 
     fn was_never_begun(&self, route: CallRoute, address: &ReplyTo) -> bool {
-        ExtraBug::TrustsClosedLane.is_planted()
+        Bug::TrustsClosedLane.is_planted()
             || self.gone.get(&route).is_some_and(|unanswered| !unanswered.contains(address))
     }
 }

@@ -153,7 +153,7 @@ pub(crate) use class::CallClass;
 
 /// What `Calls` needs from a node. The methods only do I/O and lookups; `Calls` makes all
 /// decisions.
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub trait CallDriver {
     /// The handle through which a caller gets its outcome.
     type Caller;
@@ -280,7 +280,7 @@ pub trait CallDriver {
 
 /// The connection that carries a call between two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct CallRoute {
     /// The node at the other end.
     pub peer: NodeId,
@@ -290,7 +290,7 @@ pub struct CallRoute {
 
 /// When a call times out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub enum Deadline {
     /// This long after the next [`CallTable::next_deadline`], which the driver must call soon. This
     /// avoids reading the clock, which costs a tenth of the time of a local call.

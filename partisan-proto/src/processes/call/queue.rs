@@ -27,7 +27,7 @@ const MAX_ABANDONED: usize = 1 << 18;
 /// The load shedding policy of a server; for drivers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 #[doc(alias = "shedding policy")]
 pub struct Serving {
     /// The kind under which its requests are counted.
@@ -53,7 +53,7 @@ pub(crate) enum Take {
 
 /// The admission decision for a request that a server has dequeued; for drivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 #[doc(alias = "admission decision")]
 pub enum Turn {
     /// Handle the request. Contains the caller's remaining time, if that is known.

@@ -25,7 +25,7 @@ use crate::wire::{CallFrame, Frame, ReplyHeader, RequestHeader, ServerAt};
 
 /// The call protocol, applied to the table of a driver.
 #[derive(Debug)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct Calls<D>(pub D);
 
 impl<D: CallDriver> Calls<D> {

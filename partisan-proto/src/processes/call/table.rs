@@ -29,7 +29,7 @@ const MAX_REFUSAL_DELAY: Duration = Duration::from_millis(100);
 ///
 /// `C` is the driver's handle of a caller. The table returns it exactly once, when the call ends.
 #[derive(Debug)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct CallTable<C> {
     pub(super) limits: CallConfig,
     pub(super) open: OpenCalls<C>,

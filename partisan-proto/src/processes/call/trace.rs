@@ -29,7 +29,7 @@ const MAX_PENDING_TRACES: usize = 4_096;
 ///
 /// One handler runs at a time. A handler that awaits something spans several steps, and is paused
 /// between them.
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub trait HandlerObserver: Send + Sync + UnwindSafe + RefUnwindSafe {
     /// The actor is a keyed server of this kind.
     fn on_keyed(&mut self, kind: &str);

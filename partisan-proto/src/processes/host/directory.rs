@@ -29,7 +29,7 @@ use crate::wire::{Destination, ProcessAt};
 /// ([`Directory::changed_by`], [`Directory::ended_by`]), it copies the node's decision with
 /// [`Directory::update`].
 #[derive(Debug)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct Directory<M> {
     birth: Incarnation,
     /// Each delivery looks up its receiver here. The node chooses the keys, so a fixed hash is

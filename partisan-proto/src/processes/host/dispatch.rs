@@ -19,11 +19,11 @@ use crate::types::{CommandError, ExitReason, Instant, NodeId, ProcessName, Seria
 /// idle, it calls [`Dispatcher::retry`] until that returns `false`, and [`Dispatcher::poll`] after
 /// each step and at [`Output::wake_at`].
 #[derive(Debug)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct Dispatcher<D>(pub D);
 
 /// What a [`Dispatcher`] needs from a driver, for one process. No method blocks.
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub trait EffectDriver {
     /// The current time.
     fn now(&self) -> Instant;
@@ -73,7 +73,7 @@ pub trait EffectDriver {
 /// The result of an attempt to perform an effect. For drivers.
 #[derive(Debug)]
 #[non_exhaustive]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub enum Attempt {
     /// The effect is performed.
     Done,
@@ -90,7 +90,7 @@ pub enum Attempt {
 /// What an effect waits for. For drivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub enum Obstacle {
     /// The mailbox of its receiver is full.
     Receiver,
@@ -100,7 +100,7 @@ pub enum Obstacle {
 
 /// An attempt whose result is pending. For drivers.
 #[derive(Debug)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 #[doc(alias = "pending attempt")]
 pub struct Asked(Tried);
 
@@ -113,7 +113,7 @@ enum Tried {
 /// What a multi-threaded driver must do to keep a step atomic. For drivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub enum Scope {
     /// The step has only timers, calls and reports. The actor's thread passes them to the node in
     /// order.

@@ -9,7 +9,7 @@ use crate::types::{NodeId, Serial};
 /// An entry of a mailbox.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub enum Queued<'a> {
     /// A message or a request, with the node that sent it.
     Work(NodeId),
@@ -34,7 +34,7 @@ impl<'a> From<&'a Input> for Queued<'a> {
 /// A signal that reports an exit or a closed session stays behind the messages and requests from
 /// the same node, because it promises that nothing more arrives from there. It overtakes them only
 /// if the actor cannot make progress without it ([`Actor::awaits`]).
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub fn urgent_signal<'a>(
     actor: &(impl Actor + ?Sized),
     mailbox: impl IntoIterator<Item = Queued<'a>>,

@@ -18,10 +18,10 @@ use crate::types::{
 };
 
 /// An actor receives no messages or requests while this many of its effects are queued.
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub const OUTPUT_PAUSE: usize = 1_024;
 /// Like [`OUTPUT_PAUSE`], in bytes of payloads.
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub const OUTPUT_BYTES_PAUSE: usize = 4 << 20;
 /// An actor exits with [`ExitReason::SystemLimit`] if a step queues more while this many of its
 /// effects are already queued. The same limit applies to its messages to itself that exceed the
@@ -29,12 +29,12 @@ pub const OUTPUT_BYTES_PAUSE: usize = 4 << 20;
 #[doc(alias = "output queue limit")]
 pub const OUTPUT_MAX: usize = 1 << 18;
 /// Like [`OUTPUT_MAX`], in bytes of payloads.
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub const OUTPUT_BYTES_MAX: usize = 256 << 20;
 
 /// How long an actor's queued output may keep draining after a crash, that is, an exit that is not
 /// [graceful](ExitReason::is_orderly). The rest is then dropped and reported, and the actor exits.
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub const CRASH_GRACE: Duration = Duration::from_secs(1);
 
 const MAX_TOTAL: Load = Load { count: OUTPUT_MAX, bytes: OUTPUT_BYTES_MAX };
@@ -50,7 +50,7 @@ const MAX_SERVICE_QUEUE: Load = Load { count: 1 << 17, bytes: 16 << 20 };
 ///
 /// A driver uses it through the [`Dispatcher`](super::Dispatcher).
 #[derive(Debug)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct Output {
     local_node: NodeId,
     me: Serial,
@@ -81,7 +81,7 @@ struct State {
 
 /// What a driver must do for the output of an actor.
 #[derive(Debug)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub enum Due {
     /// This effect is at the head of its queue. Wait until its destination has capacity, then
     /// remove it with [`Output::take`] and perform it. Until then, [`Output::get`] returns it.

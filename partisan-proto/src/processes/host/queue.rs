@@ -16,7 +16,7 @@ const COPY_THRESHOLD: usize = 64 << 10;
 
 /// The queue position of a blocked effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 #[doc(alias = "queue position")]
 pub struct Place {
     pub(super) queue: QueueId,

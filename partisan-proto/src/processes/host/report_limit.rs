@@ -10,7 +10,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// Decides which reports of a node are logged. It belongs to the node, because a limit per server
 /// would not bound the log of a million keyed servers.
 #[derive(Debug, Default)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct ReportLimit {
     incompatible_calls: Window,
     nested_timeouts: Window,

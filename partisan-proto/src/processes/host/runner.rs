@@ -35,7 +35,7 @@ pub const MAX_RUN_COPIES: usize = 512;
 /// input that [`Runner::intake`] allows. Before the next step, it passes the effects of each step
 /// to [`Runner::drop_if_ended`] and to the [`Dispatcher`](super::Dispatcher).
 #[derive(Debug)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct Runner<A: ?Sized = dyn Actor> {
     actor: Box<A>,
     me: ProcessId,
@@ -69,7 +69,7 @@ impl Actor for Ended {
 }
 
 /// What a driver lends to an actor for one step.
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct Step<'a> {
     /// The current time.
     pub now: Instant,
@@ -87,7 +87,7 @@ type Catcher<'a> = dyn Fn(&mut dyn FnMut()) -> Result<(), String> + 'a;
 
 /// Which inputs an actor accepts now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub enum Intake {
     /// All, in their order.
     All,

@@ -176,7 +176,7 @@ impl Stop {
 
     /// Begins the shutdown of all processes in a directory.
     #[must_use]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn of_all<M: Clone>(now: Instant, grace: Duration, directory: &Directory<M>) -> Self {
         let mut stop = Self::new(now, grace);
         directory.processes().for_each(|(process, _)| stop.add(process, directory.role(process)));

@@ -4,10 +4,10 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use core::mem;
 
-use super::{Admission, Arrival, Load, Sender, SharedFlow};
+use super::{Admission, Load, Sender, SharedFlow};
 use crate::config::BroadcastConfig;
 use crate::interface::SubscriberState;
-use crate::types::{HandlerId, Instant};
+use crate::types::Instant;
 use crate::wire::{BatchCursor, BroadcastMessage};
 
 /// The queue of one subscriber to the broadcasts of a handler.
@@ -106,18 +106,6 @@ impl Subscription {
     /// [`Notification::SubscribersMissed`](crate::Notification::SubscribersMissed).
     pub const fn add_missed(&mut self, count: u64) {
         self.missed = self.missed.saturating_add(count);
-    }
-
-    /// Like [`Subscription::has_capacity`], for a driver that does not report [`Subscription::state`]. A
-    /// full queue asks the neighbor to pause, which does not pace the origins.
-    #[cfg_attr(not(api_check), doc(hidden))]
-    pub fn admits(
-        &mut self,
-        handler: HandlerId,
-        sender: Sender,
-        flow: &mut impl SharedFlow,
-    ) -> bool {
-        self.is_lossy || self.admission.admits(Arrival::Broadcast(handler), sender, flow)
     }
 
     /// Queues a broadcast that the node delivers. A batch counts as its messages.

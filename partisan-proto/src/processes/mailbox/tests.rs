@@ -194,7 +194,7 @@ fn a_lossy_subscriber_misses_the_oldest_broadcasts_and_is_notified() {
     let flow = &mut FlowControl::default();
     let mut slow = Subscription::lossy(TWO);
     (1..=5).for_each(|sequence| slow.push(broadcast(sequence), flow));
-    assert!(slow.admits(HandlerId::from_u64(1), peer(1, 1), flow));
+    assert!(slow.has_capacity(peer(1, 1), flow));
     assert_eq!(requests(flow), []);
 
     let received: Vec<_> = core::iter::from_fn(|| slow.pop(flow)).collect();
@@ -229,33 +229,6 @@ fn a_batch_counts_as_its_messages_against_the_limit_of_a_subscriber() {
     // The whole capacity is free again.
     (8..=12).for_each(|sequence| slow.push(broadcast(sequence), flow));
     assert_eq!(slow.pop(flow), Some(Next::Message(broadcast(8))));
-}
-
-#[test]
-fn a_full_lossless_subscriber_pauses_its_neighbors_immediately() {
-    let flow = &mut FlowControl::default();
-    let mut slow = Subscription::lossless(TWO);
-    (1..=3).for_each(|sequence| slow.push(broadcast(sequence), flow));
-    assert!(slow.admits(HandlerId::from_u64(1), peer(1, 1), flow));
-    assert_eq!(slow.pop(flow), Some(Next::Message(broadcast(1))));
-    assert_eq!(requests(flow), [(1, HOLD)]);
-    assert_eq!(slow.pop(flow), Some(Next::Message(broadcast(2))));
-    assert_eq!(requests(flow), [(1, RESUME)]);
-}
-
-#[test]
-fn a_neighbor_resumes_when_all_subscribers_of_the_handler_have_capacity() {
-    let flow = &mut FlowControl::default();
-    let mut both = [TWO; 2].map(Subscription::lossless);
-    for subscriber in &mut both {
-        (1..=2).for_each(|sequence| subscriber.push(broadcast(sequence), flow));
-        assert!(subscriber.admits(HandlerId::from_u64(1), peer(1, 1), flow));
-    }
-
-    both[0].pop(flow);
-    assert_eq!(requests(flow), [(1, HOLD), (1, HOLD)]);
-    both[1].pop(flow);
-    assert_eq!(requests(flow), [(1, RESUME)]);
 }
 
 #[test]

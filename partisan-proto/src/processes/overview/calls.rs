@@ -57,7 +57,7 @@ pub struct SlowKey {
 
 /// Collects [`KeyedCalls`] with errors of the type `E`, in bounded memory; for drivers.
 #[derive(Debug)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct CallStats<E> {
     succeeded: u64,
     canceled: u64,

@@ -74,7 +74,7 @@ pub enum Receiver<'a> {
 impl Mailboxes {
     /// Counts a mailbox; for drivers. `taken` is the number of inputs that the receiver has taken
     /// from it and not handled.
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn add<M: Clone>(
         &mut self,
         receiver: Receiver<'_>,

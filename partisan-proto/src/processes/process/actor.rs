@@ -359,7 +359,7 @@ impl<'a> ActorContext<'a> {
     /// [`Effect::Send`], and appear to come from the receiver's own node.
     #[inline]
     #[must_use]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn offering(self, mailboxes: &'a mut dyn FnMut(Offer) -> bool) -> Self {
         Self { mailboxes: Some(mailboxes), ..self }
     }

@@ -11,7 +11,7 @@ use crate::processes::behaviour::ServerRef;
 use crate::services::groups::{
     Choice, GroupServer, MemberProtocol, MemberReply, MemberRequest, Policy,
 };
-use crate::types::planted::ExtraBug;
+use crate::types::planted::Bug;
 use crate::types::{
     CallError, ChannelId, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId,
     Target, read_whole,
@@ -180,7 +180,7 @@ fn can_try_another(error: &CallError) -> bool {
         | CallError::TooManyCalls { .. } => false,
         // During a rolling upgrade, another member may have the caller's version of the interface.
         CallError::Failed(failure) if failure.incompatibility().is_some() => true,
-        CallError::NoConnection if ExtraBug::RetriesAfterLostConnection.is_planted() => true,
+        CallError::NoConnection if Bug::RetriesAfterLostConnection.is_planted() => true,
         error => !error.may_have_run(),
     }
 }

@@ -20,7 +20,7 @@ const DISCONNECTED_TIME: Duration = Duration::from_secs(10);
 /// process that was only unreachable counts as down until its node reconnects, for at most ten
 /// seconds. Monitors of names are ignored, because they identify no process.
 #[derive(Debug, Default)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct Downs {
     /// Each process with the time until which it counts as down, or `None` if it has ended.
     until: OrderedMap<ProcessId, Option<Instant>>,

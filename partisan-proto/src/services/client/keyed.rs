@@ -60,7 +60,7 @@ impl<P: Protocol> Keyed<P> {
 
     /// Like [`Keyed::call_with`], from the handler of a keyed server; for drivers. See
     /// [`nested_request`].
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn call_nested(&self, key: &str, call: &P::Call, timeout: Duration) -> Request<P::Reply> {
         let call = KeyedProtocol::<P>::write_call(key, timeout, call);
         self.request(call.map(|call| nested_request(&call)), timeout)

@@ -28,7 +28,7 @@
 
 pub(crate) mod any_call;
 mod any_member;
-mod downs;
+pub(crate) mod downs;
 mod error;
 mod groups;
 mod keyed;
@@ -51,9 +51,7 @@ pub use request::Request;
 pub use source::Source;
 pub use topics::Topic;
 
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use downs::Downs;
+pub(crate) use downs::Downs;
 
 use self::any_call::AnyCall;
 use self::open_calls::OpenCalls;

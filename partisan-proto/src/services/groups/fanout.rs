@@ -24,7 +24,7 @@ pub const OFFER_PATIENCE: Duration = Duration::from_secs(5);
 ///    deadline.
 #[derive(Clone, Debug)]
 #[doc(alias = "multicast")]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct Fanout {
     group: ProcessName,
     payload: Bytes,

@@ -181,7 +181,7 @@ pub(super) mod directory;
 mod discovery;
 mod draws;
 mod exchange;
-mod fanout;
+pub(crate) mod fanout;
 mod first_reads;
 mod followers;
 mod lost_peers;
@@ -195,7 +195,7 @@ mod replicating;
 mod replication;
 mod roll_call;
 mod roster;
-mod sending;
+pub(crate) mod sending;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -218,9 +218,7 @@ pub use server::GroupServer;
 
 pub use crate::processes::overview::counts::GroupCounts;
 
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use {
+pub(crate) use {
     super::receiver_poll::RECHECK,
     fanout::{Fanout, OFFER_PATIENCE},
     sending::Recipient,

@@ -25,7 +25,7 @@ pub(super) const RESTART: Mark = Mark::new(*b"kt");
 /// Marks a request for the router of this node as made by the handler of a keyed server; for drivers. See
 /// [`Actor::is_keyed_server`](crate::processes::Actor::is_keyed_server).
 #[must_use]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub fn nested_request(request: &[u8]) -> Bytes {
     let request = as_nested(request).unwrap_or(request);
     [&NESTED.write(&())[..], request].concat().into()

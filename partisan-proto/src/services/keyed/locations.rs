@@ -32,7 +32,7 @@ const TIMEOUTS_PER_REFUSAL: u8 = 8;
 ///
 /// An entry may be stale. A call to a stale server does not run, and [`Locations::on_call_failed`] detects that.
 #[derive(Debug, Default)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct Locations {
     servers: HashMap<Box<str>, Location, FixedState>,
     /// The servers that shed load, each with the number of further timeouts to attribute to overload. Kept
@@ -51,7 +51,7 @@ struct Location {
 /// A call that goes straight to the cached server of its key, past the router: see [`Locations::begin_call`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct DirectCall {
     /// The process to call, with the whole timeout.
     pub server: ProcessId,
@@ -62,7 +62,7 @@ pub struct DirectCall {
 }
 
 /// All parts of the [`Locations`] of a router, which a driver may keep behind its own locks.
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub trait SharedLocations: fmt::Debug + Send {
     /// Calls `change` once with the part that has this number.
     fn with(&mut self, part: usize, change: &mut dyn FnMut(&mut Locations));

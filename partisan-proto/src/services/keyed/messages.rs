@@ -77,7 +77,7 @@ pub struct KeyedCall<C> {
 /// postcard format: whether the node is drained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub enum HostRequest {
     /// Move all shards to the other hosts, as for a join, and take no more. The answer comes when
     /// none is left, or when [`HostRequest::Undrain`] cancels the drain.

@@ -208,8 +208,8 @@ mod direct;
 mod error;
 mod host_list;
 pub(crate) mod lanes;
-mod local;
-mod locations;
+pub(crate) mod local;
+pub(crate) mod locations;
 mod messages;
 mod moving;
 mod nested;
@@ -235,11 +235,9 @@ pub use messages::{HostRequest, KeyedCall, KeyedProtocol};
 pub use router::KeyRouter;
 pub use shared::KeyedCounts;
 
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use {
+pub(crate) use {
     local::nested_request,
-    locations::{DirectCall, Locations, SharedLocations},
+    locations::{Locations, SharedLocations},
 };
 
 use alloc::format;

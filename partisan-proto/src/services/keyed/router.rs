@@ -109,7 +109,7 @@ impl KeyRouter {
 
     /// Keeps the locations of servers where the driver can read them.
     #[must_use]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn sharing(mut self, locations: impl SharedLocations + 'static) -> Self {
         self.requests.locations = Box::new(locations);
         self
@@ -136,7 +136,7 @@ impl KeyRouter {
     /// counts all its calls in its own [`CallStats`](overview::CallStats), because the router sees
     /// only some of them.
     #[must_use]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub const fn not_counting(mut self, caller: ProcessId) -> Self {
         self.requests.uncounted = Some(caller);
         self

@@ -46,7 +46,7 @@ const MIN_BACKOFF: Duration = Duration::from_millis(5);
 /// Asks the lease server of a node for a fencing token. It is a plain message, and so is its reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(alias("fencing token", "epoch"))]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct FenceRequest {
     /// The name of the lease.
     pub name: ProcessName,

@@ -201,7 +201,7 @@
 
 mod backoff;
 mod bids;
-mod clocks;
+pub(crate) mod clocks;
 mod conflicts;
 mod fences;
 mod highest;
@@ -226,9 +226,7 @@ pub use votes::MAX_VOTES;
 
 pub use crate::interface::{LeaseLoss, LeaseStatus};
 
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use clocks::Clocks;
+pub(crate) use clocks::Clocks;
 
 use serde::{Deserialize, Serialize};
 

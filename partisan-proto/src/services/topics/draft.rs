@@ -25,7 +25,7 @@ const UNSHARED_BYTES: usize = 16;
 /// The message is serialized once, and the stamp of each copy precedes it. A draft keeps
 /// the memory of a short publication for the next one.
 #[derive(Debug, Default)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct Draft {
     /// Room for the head of a record, and then the event.
     bytes: Vec<u8>,
@@ -122,7 +122,7 @@ impl Draft {
 /// A copy of a [`Draft`] that could not be sent at once; for drivers. See
 /// [`TopicServer::way_of`](super::TopicServer::way_of).
 #[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct WaitingCopy<'a> {
     pub(super) topic: &'a TopicName,
     pub(super) forwarder: ProcessId,
@@ -140,7 +140,7 @@ impl<'a> WaitingCopy<'a> {
 
 /// What a driver must do with one node's copy of a publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub enum CopyWay {
     /// Send it without a relay, as soon as there is room.
     Direct,

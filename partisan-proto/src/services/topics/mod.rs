@@ -224,7 +224,7 @@ mod buffers;
 mod dialing;
 mod discovery;
 mod distant;
-mod draft;
+pub(crate) mod draft;
 mod forwarder;
 mod interests;
 mod messages;
@@ -246,9 +246,7 @@ pub use server::TopicServer;
 
 pub use crate::processes::overview::counts::TopicCounts;
 
-#[deprecated(note = "moved to `driver`")]
-#[doc(hidden)]
-pub use draft::{CopyWay, Draft, WaitingCopy};
+pub(crate) use draft::{CopyWay, Draft, WaitingCopy};
 
 use alloc::string::String;
 use alloc::sync::Arc;

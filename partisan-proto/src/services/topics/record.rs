@@ -51,7 +51,7 @@ pub(super) fn take<'a>(message: &mut &'a [u8]) -> Option<(Stamp, &'a [u8])> {
 /// see [`RunMailboxes`](crate::processes::offer::RunMailboxes).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(alias = "batch")]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct EventRun {
     records: Bytes,
     /// Where the next record begins, and how many are left.

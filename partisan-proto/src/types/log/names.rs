@@ -19,7 +19,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// A driver passes it from [`Node::names`](crate::Node::names) to
 /// [`Runner::set_names`](crate::processes::host::Runner::set_names).
 #[derive(Clone, Default)]
-#[cfg_attr(not(api_check), doc(hidden))]
+#[doc(hidden)]
 pub struct NodeNames(Arc<SpinMutex<Option<Box<Cache>>>>);
 
 #[derive(Default)]

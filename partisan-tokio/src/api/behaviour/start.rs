@@ -155,20 +155,6 @@ impl Node {
         self.start_server_with(StartOptions::default(), ServerProcess::new(server)).await
     }
 
-    /// Starts a server under a name, so that a [`ServerRef`] can address it by that name. Waits
-    /// until its `init` has run.
-    ///
-    /// # Errors
-    /// [`ServerStartError`], also when the name is taken.
-    #[cfg_attr(not(api_check), doc(hidden))]
-    pub async fn start_named_server<S: GenServer>(
-        &self,
-        name: ProcessName,
-        server: S,
-    ) -> Result<ServerHandle<S>, ServerStartError> {
-        self.start_server_with(name, ServerProcess::new(server)).await
-    }
-
     /// Starts a state machine and waits until its `init` has run (`gen_statem:start/3`).
     ///
     /// # Cancel safety
@@ -215,19 +201,6 @@ impl Node {
     ) -> Result<ServerHandle<Supervisor>, ServerStartError> {
         let options = StartOptions::default().trap_exit();
         self.start_server_with(options, SupervisorProcess::new(supervisor)).await
-    }
-
-    /// As [`Node::start_server_with`].
-    ///
-    /// # Errors
-    /// [`ServerStartError`].
-    #[cfg_attr(not(api_check), doc(hidden))]
-    pub async fn start_behaviour<E: Engine + 'static>(
-        &self,
-        options: StartOptions,
-        behaviour: Behaviour<E>,
-    ) -> Result<ServerHandle<E::Protocol>, ServerStartError> {
-        self.start_server_with(options, behaviour).await
     }
 
     /// Starts a built-in server, and waits until its `init` has run. It is not an error if the node

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use partisan_proto::driver::host::Sender;
 use partisan_proto::interface::{Lane, Server};
 use partisan_proto::types::{Target, write_whole};
-use partisan_proto::{ChannelId, NodeId, ProcessName};
+use partisan_proto::{ChannelId, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -197,7 +197,7 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub async fn send_request_bytes(
         &self,
         server: impl Into<Server>,
@@ -206,31 +206,6 @@ impl Node {
     ) -> Result<RequestHandle<Bytes>, RequestError> {
         let from = (self, &self.driver.own);
         RequestHandle::send(from, server.into(), request, options.into(), as_bytes).await
-    }
-
-    /// Calls the processes with this name on several nodes at the same time, with one timeout for
-    /// all. For servers, use [`Node::servers`].
-    ///
-    /// See [which way to call](Node#choose-a-way-to-call).
-    #[doc(alias = "scatter gather")]
-    #[cfg_attr(not(api_check), doc(hidden))]
-    pub async fn multi_call<T: Serialize + ?Sized, R: DeserializeOwned>(
-        &self,
-        nodes: impl IntoIterator<Item = NodeId>,
-        name: &ProcessName,
-        request: &T,
-        options: impl Into<CallOptions>,
-    ) -> MultiReply<R> {
-        let servers = nodes.into_iter().map(|node| Server::from((node, name.clone())));
-        let mut replies = Vec::new();
-        let mut bad_nodes = Vec::new();
-        for (node, outcome) in self.call_all(servers.collect(), request, options.into()).await {
-            match outcome {
-                Ok(reply) => replies.push((node, reply)),
-                Err(error) => bad_nodes.push((node, error)),
-            }
-        }
-        MultiReply { replies, bad_nodes }
     }
 
     /// Sends all requests, then waits for each reply. Returns the results in the order of
@@ -274,7 +249,7 @@ impl Node {
     /// [like casts](crate::behaviour::ServerHandle::cast), within 256 KiB of their own.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub async fn cast<T: Serialize + ?Sized + Sync>(&self, target: impl Into<Target>, message: &T) {
         let target = target.into();
         let node = target.node();
@@ -282,21 +257,6 @@ impl Node {
             self.send_from(Sender::Task, target, message, &SendOptions::default()).await
         {
             self.driver.on_cast_lost(node, &error);
-        }
-    }
-
-    /// Like [`Node::cast`], to the processes with this name on several nodes.
-    ///
-    /// See [which way to send](Node#choose-a-way-to-send).
-    #[cfg_attr(not(api_check), doc(hidden))]
-    pub async fn abcast<T: Serialize + ?Sized + Sync>(
-        &self,
-        nodes: impl IntoIterator<Item = NodeId, IntoIter: Send>,
-        name: &ProcessName,
-        message: &T,
-    ) {
-        for node in nodes {
-            self.cast((node, name.clone()), message).await;
         }
     }
 }

@@ -305,7 +305,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError::Stopped`].
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub async fn calls_under_way(&self) -> Result<(usize, usize), NodeError> {
         self.query_loop(LoopRequest::Calls).await
     }

@@ -123,16 +123,6 @@ impl Broadcasts {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// The next message. Gaps before it are skipped.
-    #[deprecated(note = "skips `Missed` and shadows `StreamExt::next`: use `recv`")]
-    pub async fn next(&mut self) -> Option<ReceivedBroadcast> {
-        loop {
-            if let Broadcast::Message(message) = self.recv().await? {
-                return Some(message);
-            }
-        }
-    }
-
     /// Returns this subscription, which is a [`Stream`] itself.
     pub fn into_stream(self) -> impl Stream<Item = Broadcast> + Send {
         self
@@ -528,7 +518,6 @@ mod tests {
     }
 
     #[tokio::test]
-    #[allow(deprecated, reason = "`next` keeps its behavior")]
     async fn every_subscriber_receives_queued_messages_after_close() {
         let all = subscriptions(10);
         let mut one = all.subscribe(handler(), Overflow::DropOldest, &Arc::default()).unwrap();
@@ -538,8 +527,9 @@ mod tests {
         all.close();
 
         for subscriber in [&mut one, &mut other] {
-            assert_eq!(subscriber.next().await.unwrap().id().sequence, 1);
-            assert_eq!(subscriber.next().await, None);
+            let Some(Broadcast::Message(message)) = subscriber.recv().await else { panic!() };
+            assert_eq!(message.id().sequence, 1);
+            assert!(subscriber.recv().await.is_none());
         }
         assert!(all.subscribe(handler(), Overflow::Wait, &Arc::default()).is_none());
     }

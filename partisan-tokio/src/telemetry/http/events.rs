@@ -9,7 +9,7 @@ use partisan_proto::{NodeId, Notification};
 use tokio::time::Instant;
 
 use crate::api::Node;
-use crate::api::events::{EventStream, NodeEvent};
+use crate::driver::events::{EventStream, NodeEvent};
 use crate::types::sync::Mutex;
 
 /// How many events are kept.

@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::api::Node;
-use crate::api::events::NodeEvent;
+use crate::driver::events::NodeEvent;
 use crate::io::NodeRuntime;
 use crate::io::network::listener::bind;
 use crate::io::network::tcp::Tcp;

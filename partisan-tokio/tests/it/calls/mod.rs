@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{
-    DEADLINE, contact, driver, eventually, failed, fully_connected, in_network, joined, me, named,
-    pair, pair_of, pair_with, poll_delay, settings, simulated_driver, simulated_pair, soon, start,
-    start_simulated,
+    DEADLINE, contact, driver, eventually, failed, fully_connected, in_network, me, named, pair,
+    pair_of, pair_with, poll_delay, settings, simulated_pair, soon, start, start_simulated,
 };
 use bytes::Bytes;
 use partisan_tokio::calls::{Failure, ReplyTo, RequestCollection, RequestError, Server};
@@ -257,53 +256,6 @@ async fn any_process_on_any_node_may_reply() {
     // The second reply to each of the three calls.
     eventually(|| b.counters().protocol.calls.late == 3).await;
     await_no_pending_calls(&[&a, &b, &c]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_call_to_several_nodes_reports_those_that_failed() {
-    let cluster = joined(3, simulated_driver(&SimulatedNetwork::new(1))).await;
-    let [a, b, c] = cluster.nodes() else { unreachable!() };
-    let answering = |number: u64| {
-        move |mut process: Process| async move {
-            while let Some(Input::Request(request)) = process.receive().await {
-                request.reply(&number).await.unwrap();
-            }
-        }
-    };
-    let options = || SpawnOptions::default().name(named("s"));
-    a.spawn_with(options(), answering(1)).await.unwrap();
-    b.spawn_with(options(), |mut process: Process| async move {
-        // Never replies.
-        while process.receive().await.is_some() {}
-    })
-    .await
-    .unwrap();
-    c.spawn_with(options(), answering(3)).await.unwrap();
-
-    let stranger = crate::support::name("d@h").id();
-    let nodes = [c.id(), b.id(), stranger, a.id(), c.id()];
-    let asked = a.multi_call::<_, u64>(nodes, &named("s"), "x", Duration::from_millis(200)).await;
-
-    assert_eq!(asked.replies, [(c.id(), 3), (a.id(), 1), (c.id(), 3)]);
-    let [(first, timeout), (second, unsent)] = &asked.bad_nodes[..] else { panic!() };
-    assert_eq!((*first, *second), (b.id(), stranger));
-    assert!(timeout.is_timeout());
-    assert!(matches!(unsent, RequestError::Call(CallError::NotSent(_))));
-}
-
-#[tokio::test]
-async fn an_abcast_reaches_all_given_nodes() {
-    let (a, b) = pair().await;
-    let options = || SpawnOptions::default().name(named("s"));
-    let mut here = a.attach(options()).await.unwrap();
-    let mut there = b.attach(options()).await.unwrap();
-    let nodes = [a.id(), crate::support::name("nobody@h").id(), b.id()];
-
-    a.abcast(nodes, &named("s"), "all").await;
-    for process in [&mut here, &mut there] {
-        let Some(Input::Message(message)) = soon(process.receive()).await else { panic!() };
-        assert_eq!(message.decode::<String>().unwrap(), "all");
-    }
 }
 
 #[tokio::test]

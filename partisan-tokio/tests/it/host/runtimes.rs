@@ -1,6 +1,6 @@
 //! What a handle starts lives as long as the node, whichever runtime the caller has.
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
@@ -106,41 +106,6 @@ fn a_provider_waits_for_a_caller_whose_runtime_is_not_running() {
     assert!(home.block_on(soon(lookups.recv())).is_some());
 }
 
-#[test]
-fn a_callback_stays_on_the_runtime_of_its_caller_until_that_ends() {
-    let home = node_runtime();
-    let (a, b) = start_two(&home);
-    let (threads, mut calls) = unbounded_channel();
-    let report = move |_| _ = threads.send(thread::current().id());
-
-    let caller = caller_runtime();
-    let subscription = caller.block_on(async { a.on_up(None, report) });
-    home.block_on(b.sync_join(contact(&a), DEADLINE)).unwrap();
-    assert_eq!(caller.block_on(soon(calls.recv())), Some(thread::current().id()));
-
-    drop(caller);
-    home.block_on(async {
-        let c = start("c@127.0.0.1").await;
-        c.sync_join(contact(&a), DEADLINE).await.unwrap();
-        assert_ne!(soon(calls.recv()).await.unwrap(), thread::current().id());
-        drop(subscription);
-        assert_eq!(soon(calls.recv()).await, None);
-    });
-}
-
-#[test]
-fn a_removed_callback_does_not_move_to_the_runtime_of_its_node() {
-    let home = node_runtime();
-    let (a, b) = start_two(&home);
-    let (report, calls) = mpsc::channel();
-
-    let caller = caller_runtime();
-    let subscription = caller.block_on(async { a.on_up(None, move |up| _ = report.send(up)) });
-    home.block_on(a.sync_join(contact(&b), DEADLINE)).unwrap();
-    drop((subscription, caller));
-    assert_eq!(calls.recv_timeout(DEADLINE), Err(mpsc::RecvTimeoutError::Disconnected));
-}
-
 /// Reports each merge. The first one waits for a timer of its runtime.
 struct Store {
     merges: UnboundedSender<()>,
@@ -228,6 +193,19 @@ fn a_merge_goes_on_after_the_runtime_of_its_node_has_ended() {
     drop(home);
     go_on.send(()).unwrap();
     caller.block_on(soon(progress.recv())).unwrap();
+}
+
+#[test]
+fn a_removed_store_does_not_move_to_the_runtime_of_its_node() {
+    let home = node_runtime();
+    let (a, _b) = start_two_with_rows(&home);
+    let (merges, mut merged) = unbounded_channel();
+
+    let caller = caller_runtime();
+    let store = Store { merges, is_first: false };
+    let registration = caller.block_on(async { a.keep_broadcasts("rows", store) }).unwrap();
+    drop((registration, caller));
+    assert_eq!(home.block_on(soon(merged.recv())), None, "the store was dropped");
 }
 
 #[test]

@@ -7,7 +7,7 @@
 //! | event loop, listener, discovery, reloading of certificates | ends the node | `vital` |
 //! | the task of a `Service` | ends the node | `service` |
 //! | dial, connection | fails that dial or connection | `tasks` |
-//! | process, actor, function, event callback, broadcast store | changes nothing | `tasks` |
+//! | process, actor, function, broadcast store | changes nothing | `tasks` |
 //! | built-in servers, HTTP server, the helper thread of leases | changes nothing | `tasks` |
 //! | the writers of the membership and of the fencing token | changes nothing; any other panic fails one write | `state` |
 //!
@@ -19,7 +19,7 @@
 //! The tasks of an Erlang node catch the panics of their log lines, and are not tested here.
 //!
 //! `values` has the application's values: a function, a spawnable, an interposer, a process, a server,
-//! an event callback, a store, a discovery provider and a manager.
+//! a store, a discovery provider and a manager.
 #![cfg(target_os = "linux")]
 
 #[cfg(feature = "service")]

@@ -1,14 +1,11 @@
 //! The tasks and threads whose panic the node survives.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use partisan_tokio::calls::Failure;
 use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::prelude::*;
 use partisan_tokio::process::{Signal, SpawnOptions};
-use partisan_tokio::testing::SimulatedNetwork;
 use partisan_tokio::testing::interposition::{Passing, Verdict};
 use partisan_tokio::{ExitReason, SendOptions};
 
@@ -17,8 +14,8 @@ use super::values::{TouchyStore, pair_with_store};
 use crate::support::log::{LOG_PANIC, Log};
 use crate::support::own_process::in_own_process;
 use crate::support::{
-    DEADLINE, contact, eventually, failed, fully_connected, in_network, me, pass, settings, signal,
-    simulated_pair, simulated_pair_of, soon, start, start_simulated,
+    DEADLINE, failed, me, pass, settings, signal, simulated_pair, simulated_pair_of, soon, start,
+    start_simulated,
 };
 
 /// Panics at the call `true`.
@@ -132,31 +129,6 @@ async fn a_message_passes_an_interposer_that_panics_although_the_report_panics()
         let (a, b) = simulated_pair().await;
         a.interpose("buggy", |_: &Passing<'_>| -> Verdict { panic!("a bug") });
         assert_works(&a, &b).await;
-        assert!(log.has_panicked());
-    })
-    .await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_callback_stays_registered_although_the_report_of_its_panic_panics() {
-    in_own_process(async || {
-        let log = Log::panicking_at("a callback panicked");
-        let network = SimulatedNetwork::new(1);
-        let start = async |name| Node::start(in_network(&network, settings(name))).await.unwrap();
-        let node = start("a@127.0.0.1").await;
-        let calls = Arc::new(AtomicU32::new(0));
-        let counted = Arc::clone(&calls);
-        let _subscription = node.on_up(None, move |_| {
-            counted.fetch_add(1, Ordering::Relaxed);
-            panic!("a bug");
-        });
-
-        let peers = [start("b@127.0.0.1").await, start("c@127.0.0.1").await];
-        for peer in &peers {
-            peer.sync_join(contact(&node), DEADLINE).await.unwrap();
-            fully_connected(&node, peer).await;
-        }
-        eventually(|| calls.load(Ordering::Relaxed) == 2).await;
         assert!(log.has_panicked());
     })
     .await;

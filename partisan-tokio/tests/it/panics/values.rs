@@ -117,7 +117,7 @@ async fn an_interposer_can_send_when_it_is_replaced_or_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn processes_and_callbacks_that_panic_when_dropped_hang_no_abort() {
+async fn processes_that_panic_when_dropped_hang_no_abort() {
     in_own_process(async || {
         let node = start_simulated("a@127.0.0.1").await;
         for bomb in [Bomb, Bomb] {
@@ -127,8 +127,6 @@ async fn processes_and_callbacks_that_panic_when_dropped_hang_no_abort() {
             };
             node.spawn(process).await.unwrap();
         }
-        let bomb = Bomb;
-        let _subscription = node.on_up(None, move |_| drop(format!("{bomb:?}")));
         soon(node.abort()).await;
     })
     .await;

@@ -64,14 +64,10 @@ fn upward_imports(source: &Source, lib: &str) -> Complaints {
 fn driver_layers_import_only_lower_layers() {
     let code = |file: &&str| Source::at(&format!("{DRIVER}{file}")).code.join("\n");
     let lib = EXPORTS.iter().map(code).collect::<String>().replace("use crate::", "use ");
-    // `old_paths` also re-exports the items of these modules at the crate root.
-    let code = ["api/behaviour/mod.rs", "api/process/mod.rs"].iter().map(code).collect::<String>();
-    let is_own = |line: &&str| line.starts_with("pub use ") && !line.contains("partisan_proto");
-    let lib = lib + &code.lines().filter(is_own).collect::<String>().replace("use ", "use api::");
     check(|source| upward_imports(source, &lib));
 
     for module in Source::at(&format!("{DRIVER}lib.rs")).modules() {
-        let is_exempt = ["guide", "old_paths", "prelude", "subjects"].contains(&module);
+        let is_exempt = ["guide", "prelude", "subjects"].contains(&module);
         assert!(is_exempt || layer_of(module).is_some(), "give `{module}` a layer");
     }
 }

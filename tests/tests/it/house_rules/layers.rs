@@ -38,7 +38,7 @@ fn layer_order(source: &Source) -> Complaints {
 fn simulator_layers_import_only_lower_layers() {
     check(layer_order);
 
-    for module in Source::at("partisan-sim/src/lib.rs").modules().filter(|it| *it != "old_paths") {
+    for module in Source::at("partisan-sim/src/lib.rs").modules() {
         assert!(LAYERS.iter().any(|layer| layer.contains(&module)), "give `{module}` a layer");
     }
 }

@@ -38,16 +38,16 @@ const RUNTIME: &[&str] = &[
 
 /// The upward imports that are allowed: a file, and the items that it may name.
 const EXCEPTIONS: &[(&str, &[&str])] = &[
-    // A re-export under a released path.
+    // A re-export under the path that the manual shows.
     ("processes/host/mod.rs", &["Service"]),
-    // The released trait `RunMailboxes` takes it.
+    // The trait `RunMailboxes` takes it.
     ("processes/offer.rs", &["EventRun"]),
-    // Any actor can emit the released enum `Report`, whose variants are built from these.
+    // Any actor can emit the enum `Report`, whose variants are built from these.
     ("processes/report.rs", &["ChildError", "HandlerId", "Info", "KeyedError"]),
-    // The released `Description::of_protocol` decodes the requests of a behavior, and every
+    // `Description::of_protocol` decodes the requests of a behavior, and every
     // `Description` decodes the messages of the services.
     ("processes/description.rs", &["Protocol", "SystemRequest", "describe"]),
-    // The released method `Actor::inspect` takes it.
+    // `Actor::inspect` takes it.
     ("processes/process/actor.rs", &["Overview"]),
     // These add `ActorContext` methods that need private state and messages of `call`.
     ("processes/call/ended.rs", &["ActorContext"]),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use partisan_proto::config::DeliveryConfig;
 use partisan_proto::interface::{Lane, ProcessAct, Server};
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::planted::ExtraBug;
+use partisan_proto::types::planted::Bug;
 use partisan_proto::types::{
     CallError, CloseReason, Failure, Instance, ReplyTo, Serial, Target, Ticket,
 };
@@ -260,7 +260,7 @@ fn a_call_that_a_shutdown_leaves_in_a_mailbox_may_be_refused() {
 #[test]
 fn a_call_that_has_begun_and_fails_as_unsent_is_reported() {
     let (mut world, _) = cluster();
-    let _planted = ExtraBug::TrustsClosedLane.plant_until_dropped();
+    let _planted = Bug::TrustsClosedLane.plant_until_dropped();
     let (server, _) = Probe::spawn(&mut world, 1, |_| {});
     world.rule(|it: &InFlight<'_>| match it.frame {
         Frame::Reply { .. } => Verdict::Drop,
@@ -286,7 +286,7 @@ fn the_shutdown_of_an_earlier_incarnation_excuses_no_unsent_call() {
         world.restart(1, Restart { keep_state: true, new_address: false });
         world.run_for(Duration::from_secs(30));
 
-        let _planted = is_planted.then(|| ExtraBug::TrustsClosedLane.plant_until_dropped());
+        let _planted = is_planted.then(|| Bug::TrustsClosedLane.plant_until_dropped());
         world.rule(|it: &InFlight<'_>| match it.frame {
             Frame::Request { .. } => Verdict::Drop,
             _ => Verdict::Pass,

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use partisan_proto::endpoint::Network;
 use partisan_proto::processes::behaviour::AsyncServerProcess;
 use partisan_proto::processes::client::{self, ServiceError};
-use partisan_proto::types::planted::ExtraBug;
+use partisan_proto::types::planted::Bug;
 use partisan_proto::types::{CallError, Failure};
 use partisan_proto::{CommandError, Contact, ExitReason, ProcessId, ProcessName};
 use partisan_sim::services::{Simulation, Sweep};
@@ -164,7 +164,7 @@ fn no_call_runs_twice_or_denies_that_it_has_run_under_any_overlay() {
 #[test]
 fn the_sweep_finds_a_planted_bug_where_a_call_moves_on_after_a_lost_connection() {
     let with_bug = async |simulation| {
-        let _planted = ExtraBug::RetriesAfterLostConnection.plant_until_dropped();
+        let _planted = Bug::RetriesAfterLostConnection.plant_until_dropped();
         calls_under_faults(simulation, false).await
     };
     let found = Sweep::new(0..10).once().first_failure(with_bug).expect("a seed shows the bug");

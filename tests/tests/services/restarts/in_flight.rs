@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use partisan_proto::messaging::interposition::{Kind, Passing, Verdict};
-use partisan_proto::types::planted::ExtraBug;
+use partisan_proto::types::planted::Bug;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tests::tcp_config;
@@ -174,7 +174,7 @@ fn no_fault_makes_an_error_deny_a_call_that_has_run() {
 fn the_sweep_finds_a_planted_bug_where_a_closed_lane_counts_as_proof() {
     for fault in HARMFUL {
         let calls = async |simulation: Simulation| {
-            let _planted = ExtraBug::TrustsClosedLane.plant_until_dropped();
+            let _planted = Bug::TrustsClosedLane.plant_until_dropped();
             call_during(fault, &simulation).await.map(drop)
         };
         let failure = Sweep::new(1..3).once().first_failure(calls);

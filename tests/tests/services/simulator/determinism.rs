@@ -22,8 +22,16 @@ use partisan_tokio::behaviour::gen_statem::{Event, GenStatem, Initial, Transitio
 use partisan_tokio::behaviour::supervisor::Strategy;
 use partisan_tokio::behaviour::{
     ActorContext, AsyncContext, AsyncServer, CallResult, Caller, GenServer, Next, Protocol,
-    ServerProcess, Supervisor,
+    ServerProcess, StartOptions, Supervisor,
 };
+use partisan_tokio::leases::LeaseOptions;
+use partisan_tokio::membership::{CostOracle, NodeSpec};
+use partisan_tokio::messaging::{
+    BroadcastHandler, HandlerError, LabelName, Overflow, SendReliable, StreamError,
+};
+use partisan_tokio::operations::HealthError;
+use partisan_tokio::process::{Input, NodeFilter, Process, SpawnOptions};
+use partisan_tokio::settings::DiscoveryConfig;
 use partisan_tokio::testing::interposition::{Passing, Verdict};
 use partisan_tokio::*;
 use tokio::io::AsyncWriteExt;
@@ -174,13 +182,7 @@ fn contact(host: &str) -> Contact {
 async fn membership(task: &Task) -> Outcome {
     let node = &task.node;
     let peer = task.peer;
-    let channel = node.channel("default").ok_or("no channel")?;
-    let _callbacks = [
-        node.on_up(None, |_| ()),
-        node.on_down(None, |_| ()),
-        node.on_channel_up(channel, None, |_| ()),
-        node.on_channel_down(channel, None, |_| ()),
-    ];
+    node.channel("default").ok_or("no channel")?;
     let _discoveries = node.discover_all(&DiscoveryConfig::default())?;
     let mut events = node.events();
     report! { task;
@@ -297,7 +299,6 @@ async fn processes(task: &Task) -> Outcome {
         node.call_bytes(own, Bytes::new(), SECOND).await;
         node.send_request::<_, u8>(there(), number, SECOND).await?.answer().await;
         node.send_request_bytes(own, Bytes::new(), SECOND).await?.answer().await;
-        node.multi_call::<_, u8>(node.peers(), &name, number, SECOND).await;
         node.calls_under_way().await;
         node.is_alive(own).await;
         node.process_info(own).await;
@@ -305,7 +306,6 @@ async fn processes(task: &Task) -> Outcome {
         me.monitor(there()).await;
         me.send_after(SECOND / 10, me.id(), number).await;
         node.cast(there(), number).await;
-        node.abcast(node.peers(), &name, number).await;
         node.unregister(name.clone()).await;
         node.exit(own, ExitReason::Kill).await;
         monitor.down().await;
@@ -319,7 +319,7 @@ async fn servers(task: &Task) -> Outcome {
     let node = &task.node;
     let name = task.name("server");
     let number = &task.number;
-    let named = node.start_named_server(name.clone(), Echo).await?;
+    let named = node.start_server_with(name.clone(), ServerProcess::new(Echo)).await?;
     let all = [
         node.start_server(Echo).await?,
         node.start_async_server(Echo).await?,
@@ -484,7 +484,7 @@ async fn program(
     node.register_function("echo", |number: u8| async move { Ok::<_, ()>(number) })?;
     node.finish_startup();
     let store = ServerProcess::new(Kv::new(Limits::default()));
-    let store = node.start_behaviour(StartOptions::default(), store).await?;
+    let store = node.start_server_with(StartOptions::default(), store).await?;
     let _kept = (
         node.keep_broadcasts("stored", Echo)?,
         node.keep_broadcasts_by("served", store)?,

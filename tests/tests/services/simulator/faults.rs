@@ -1,12 +1,13 @@
 //! Random fault injection, and shrinking of the faults behind a failure.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::services::{FailureKind, Simulation, Sweep};
-use partisan_tokio::{Contact, Node, NodeId, Settings};
+use partisan_tokio::membership::Notification;
+use partisan_tokio::{Contact, Node, NodeEvent, NodeId, Settings};
 
 use crate::support::{MINUTE, Outcome, cluster, pass};
 
@@ -61,11 +62,16 @@ fn a_cluster_recovers_from_crashes_and_broken_networks() {
 fn a_failure_is_shrunk_to_the_fault_that_causes_it() {
     let never_disconnected = async |simulation: Simulation| {
         let cluster = cluster(&simulation, 3).await?;
-        let ended = Arc::new(AtomicBool::new(false));
-        let note = ended.clone();
-        let _watch = cluster.node(0).on_down(None, move |_| note.store(true, Relaxed));
+        let mut events = cluster.node(0).events();
+        let watcher = tokio::spawn(async move {
+            while let Some(event) = events.next().await {
+                if matches!(event, NodeEvent::Notification(Notification::NodeDown { .. })) {
+                    break;
+                }
+            }
+        });
         simulation.trouble(MINUTE, &[FaultClass::Partition, FaultClass::Slow]).await;
-        if ended.load(Relaxed) { Err("a session has ended".into()) } else { Outcome::Ok(()) }
+        if watcher.is_finished() { Err("a session has ended".into()) } else { Outcome::Ok(()) }
     };
 
     let found = Sweep::new(0..100).first_failure(never_disconnected).unwrap();

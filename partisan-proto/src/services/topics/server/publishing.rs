@@ -72,7 +72,7 @@ impl TopicServer {
     /// and only then begins the next publication of this topic. Subscribers are told of a copy that
     /// it did not send.
     #[inline]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn begin_publication(
         &mut self,
         topic: &TopicName,
@@ -87,7 +87,7 @@ impl TopicServer {
 
     /// Ends what [`TopicServer::begin_publication`] began.
     #[inline]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn end_publication(&mut self, topic: &TopicName) {
         self.audiences.end(topic);
     }
@@ -98,7 +98,7 @@ impl TopicServer {
     ///
     /// At the first [`CopyWay::Later`], the driver should send the server an empty message. The copy may wait
     /// for a probe, which an idle server would send only after up to a second.
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn way_of(
         &mut self,
         now: Instant,
@@ -188,7 +188,7 @@ impl TopicServer {
     /// reports [`Event::SessionPreferred`](crate::Event::SessionPreferred), waits for new routes, and
     /// asks [`TopicServer::way_of`] again. Sending the copy instead might evict another session.
     #[must_use]
-    #[cfg_attr(not(api_check), doc(hidden))]
+    #[doc(hidden)]
     pub fn prefers_session(&self, copy: &WaitingCopy<'_>, routes: &Routes) -> bool {
         // A subscriber that applies backpressure needs a session for it, and a local one has no link.
         let can_relay = |it: &Receiver| {

@@ -2,7 +2,7 @@
 
 frozen! {
     partisan_proto {
-        struct Birth { spec incarnation seed snapshot manager }
+        struct NodeOptions { spec incarnation seed snapshot manager }
     }
     partisan_proto::channels {
         struct LaneId { channel number }
@@ -244,7 +244,7 @@ frozen! {
         struct VersionRange { least most }
         struct Costs { old new }
         enum Declined { Full Placed Crowded }
-        enum Parting { Evicted Replaced Leaving Withdrawn Exchanged }
+        enum DisconnectReason { Evicted Replaced Leaving Withdrawn Exchanged }
         enum HyParViewMessage {
             Neighbor Accept Decline Disconnect Walk Shuffle ShuffleReply Removal Optimize Optimized
             Replace NotReplaced Switch Switched
@@ -254,7 +254,7 @@ frozen! {
         struct NeighborEnd { why hints }
         struct NeighborRequest { wish seen offer exchange }
         struct Optimize { round seen old costs }
-        enum Wish { Low High Join Merge }
+        enum Priority { Low High Join Merge }
         struct Replace { round old costs }
         struct Round { initiator number }
         struct Shuffle { number hops path nodes }
@@ -284,7 +284,7 @@ frozen! {
         struct RelayId { origin incarnation sequence }
         enum RelayMessage { Failed Found Astray TooLarge }
         struct RelayNotice { id target hops }
-        enum Cargo { Message Reliable Acknowledgement }
+        enum RelayedFrame { Message Reliable Acknowledgement }
         struct Introduction { incarnation spec }
         enum ScampMessage { Holds Subscribe Subscribed Forward Remove Replace Gone Heartbeat }
         enum StarMessage { Attach Servers Refer News Clients }

@@ -3,15 +3,21 @@
 frozen! {
     partisan_tokio {
         struct Settings { name listen advertise tags state_dir config driver }
-        enum EncryptionMode { Required Preferred Off }
+        struct Message { from channel relayed payload }
+    }
+    partisan_tokio::calls {
+        struct MultiReply<()> { replies bad_nodes }
+    }
+    partisan_tokio::membership {
+        struct Recovered { kept_as error }
+    }
+    partisan_tokio::messaging {
         struct Exchange { id peer }
         enum Broadcast { Message Missed }
         enum Overflow { DropOldest Wait }
-        struct Message { from channel relayed payload }
-        struct Recovered { kept_as error }
-        struct MultiReply<()> { replies bad_nodes }
-        struct Down { target reason }
-        enum NodeChange { Up Down }
+    }
+    partisan_tokio::settings {
+        enum EncryptionMode { Required Preferred Off }
     }
     partisan_tokio::discovery {
         struct Found { contacts again }
@@ -21,6 +27,8 @@ frozen! {
         struct View { members connected counters }
     }
     partisan_tokio::process {
+        struct Down { target reason }
+        enum NodeChange { Up Down }
         struct ProcessInfo { process names trap_exit links monitors watched_by timers waiting }
     }
 }
