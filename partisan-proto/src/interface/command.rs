@@ -17,6 +17,7 @@ use crate::wire::{Destination, PartitionId};
 /// The node replies exactly once, with [`Action::Reply`](crate::Action::Reply).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
 pub enum Command {
     /// Join the cluster of the contact (`partisan_peer_service:join/1`).
     ///

@@ -18,6 +18,7 @@ pub struct TlsBinding(pub [u8; 32]);
 /// Every sequence of events is allowed. The node ignores events about connections that have ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
 pub enum Event {
     /// A peer opened a connection. The driver numbers it with [`ConnectionId::accepted`].
     Accepted {

@@ -60,9 +60,8 @@ impl Happened {
             Event::ReceiverFull { node, .. } => Self::Flow(true, *node),
             Event::ReceiverReady { node, .. } => Self::Flow(false, *node),
             Event::Reseeded { .. } => Self::Reseeded,
-            Event::Wake | Event::SessionWanted { .. } | Event::SessionPreferred { .. } => {
-                Self::Wake
-            }
+            // No checker tells the other events from a timer.
+            _ => Self::Wake,
         }
     }
 

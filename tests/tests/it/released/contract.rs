@@ -1,8 +1,8 @@
 //! No exhaustive public enum gains a variant, and no struct without a default gains a field.
 //!
 //! This program uses those types as a program for a release may: it matches them exhaustively. It only
-//! has to compile. If it does not, put the new variant or field elsewhere: a new input of the node is a
-//! method, and a new control message travels in `ControlMessage::Custom`.
+//! has to compile. If it does not, users' programs break too. A new control message travels in
+//! `ControlMessage::Custom` instead.
 //!
 //! The modules list every such type of the last release. The functions below use the main ones with
 //! the types of their fields.

@@ -362,18 +362,6 @@ frozen! {
     partisan_proto::driver::services {
         enum CopyWay { Direct Relayed Later PassedOver }
     }
-    partisan_proto {
-        enum Command {
-            Join SyncJoin Leave Remove UpdateMembers Disconnect Send SendReliable CausalPast
-            RecallCausalPast InjectPartition ResolvePartition Broadcast CancelExchanges Spawn Register
-            Unregister CancelTimer ReadTimer TryJoin Stop HandOver
-        }
-        enum Event {
-            Accepted Opened OpenFailed Secured Received Heard Closed Congested Drained ReceiverFull
-            ReceiverReady Reseeded Command Process Answered Wake AcceptedFrom Room SessionWanted
-            SessionPreferred
-        }
-    }
     partisan_proto::erlang {
         enum Command {
             Join SyncJoin Leave Remove Stop Register Unregister Send SendAcknowledged Cast Call Rpc
