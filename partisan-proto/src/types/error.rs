@@ -306,8 +306,11 @@ pub enum OpenError {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The nodes have no protocol version in common.
-    #[error("no protocol version in common; upgrade the older node")]
+    /// The nodes have no protocol version in common, or one of them runs a release before 0.1.12.
+    #[error(
+        "the other node's release is too old or too new for this one; if any node runs a release \
+         before 0.1.12, upgrade the whole cluster to 0.1.12 first"
+    )]
     Version,
     /// The nodes belong to different clusters.
     #[error(
@@ -372,8 +375,8 @@ pub enum Refusal {
     Other(u16),
     /// One of the nodes requires encryption, and the other one does not offer it.
     #[error(
-        "one node requires encryption and the other offers none; upgrade the older node, or set \
-         `tls.encryption` to \"preferred\" until all are upgraded"
+        "one node requires encryption and the other offers none; turn it on there, or set \
+         `tls.encryption` to \"preferred\" until all nodes encrypt"
     )]
     Unencrypted,
 }

@@ -11,6 +11,13 @@ use crate::types::{ChannelName, ClusterName, Epoch, Incarnation, NodeId, NodeNam
 /// The version of the protocol that this library speaks.
 pub const PROTOCOL_VERSION: u16 = 1;
 
+/// The [`Hello::features`] that every node has announced since 0.1.12. A node refuses a peer that
+/// lacks one, so no other code needs to check them.
+///
+/// These are the bits 0, 1, 3 to 5, 7 to 9, 11, 12, 14, 19 and 22 to 24. Nodes of 0.1.12 check them
+/// one by one, so none of them can be reused.
+pub const BASELINE_FEATURES: u64 = 0x01C8_5BBB;
+
 /// The [`Hello::features`] bit for upgrading a connection to TLS. An acceptor sets it only if the
 /// connector did. See [`Hello::begins_tls`].
 pub const FEATURE_TLS: u64 = 1 << 2;
@@ -67,8 +74,9 @@ impl VersionRange {
 pub struct Hello {
     /// The versions the sender speaks.
     pub versions: VersionRange,
-    /// Optional features of the sender, one bit each: [`FEATURE_LZ4`](super::FEATURE_LZ4),
-    /// [`FEATURE_FLOW`](super::FEATURE_FLOW) and [`FEATURE_TLS`]. Unknown bits are ignored.
+    /// The features of the sender, one bit each: [`BASELINE_FEATURES`], and optional ones such as
+    /// [`FEATURE_TLS`]. Unknown bits are ignored.
+    #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_features))]
     pub features: u64,
     /// The longest application frame that the sender accepts, at least [`MIN_FRAME_LIMIT`].
     #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_limit))]
@@ -109,7 +117,7 @@ impl Hello {
     ) -> Self {
         Self {
             versions: VersionRange::OURS,
-            features: 0,
+            features: BASELINE_FEATURES,
             max_frame: 1 << 20,
             role: Role::Connector,
             incarnation: Incarnation(1),
@@ -232,6 +240,12 @@ impl<'a> arbitrary::Arbitrary<'a> for VersionRange {
         let most = u.int_in_range(least..=3)?;
         Ok(Self { least, most })
     }
+}
+
+/// Includes the baseline, because nearly every hello would otherwise be refused at once.
+#[cfg(feature = "arbitrary")]
+fn arbitrary_features(u: &mut arbitrary::Unstructured<'_>) -> arbitrary::Result<u64> {
+    Ok(u.arbitrary::<u64>()? | BASELINE_FEATURES)
 }
 
 #[cfg(feature = "arbitrary")]

@@ -114,7 +114,9 @@ pub use frame::{
 pub(crate) use frames::peek_process_message;
 pub use frames::{BroadcastRun, Frames, ReliableRun};
 pub use hash::StableHasher;
-pub use hello::{FEATURE_TLS, Hello, Nonce, PROTOCOL_VERSION, Role, VersionRange};
+pub use hello::{
+    BASELINE_FEATURES, FEATURE_TLS, Hello, Nonce, PROTOCOL_VERSION, Role, VersionRange,
+};
 pub use hyparview::{
     Costs, Declined, DisconnectReason, HyParViewMessage, Introductions, MAX_INTRODUCTIONS,
     MAX_PATH, NeighborAccept, NeighborDecline, NeighborEnd, NeighborRequest, Optimize, Priority,

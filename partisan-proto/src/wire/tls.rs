@@ -72,7 +72,10 @@ mod tests {
         let hello = |name: &str| {
             let cluster = "c".parse().unwrap();
             let channel = "membership".parse().unwrap();
-            Hello::of_stranger(cluster, name.parse().unwrap(), channel, [7; 32])
+            Hello {
+                features: 0,
+                ..Hello::of_stranger(cluster, name.parse().unwrap(), channel, [7; 32])
+            }
         };
         let a = hello("a");
         let b = hello("b");

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use partisan_proto::driver::services::Downs;
-use partisan_proto::interface::{Delivery, LeaseStatus};
-use partisan_proto::types::{CloseReason, ConnectionId, OpenError};
+use partisan_proto::interface::{Delivery, DialError, LeaseStatus};
+use partisan_proto::types::{CloseReason, ConnectionId, OpenError, Refusal};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Event, Notification};
 
@@ -165,6 +165,7 @@ impl EventLoop {
     /// Logs a notification, and caches the node names in it. Failed dials of members repeat, so
     /// they are logged only at debug level.
     fn log(&self, notification: &Notification) {
+        const OTHER_RELEASE: DialError = DialError::Closed(CloseReason::Refused(Refusal::Version));
         if let Notification::MemberJoined { spec, .. } | Notification::NodeUp { spec, .. } =
             notification
         {
@@ -182,6 +183,13 @@ impl EventLoop {
                 tracing::info!(target: CLUSTER, "{text}");
             }
             Notification::ContactDialFailed { .. } if !notification.is_repetition() => {
+                tracing::warn!(target: CLUSTER, "{text}");
+            }
+            // No retry mends this, so the operator must learn of it.
+            Notification::PeerRefused { node: Some(node), refusal: Refusal::Version }
+            | Notification::DialFailed { node: Some(node), error: OTHER_RELEASE, .. }
+                if self.driver.counters.refused_releases.lock().admit(&node.to_string()) =>
+            {
                 tracing::warn!(target: CLUSTER, "{text}");
             }
             Notification::Removed { .. }

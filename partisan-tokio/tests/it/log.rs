@@ -4,6 +4,8 @@
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use partisan_proto::types::Refusal;
+use partisan_proto::wire::{Frame, Hello};
 use partisan_tokio::Contact;
 use partisan_tokio::calls::Failure;
 use partisan_tokio::leases::LeaseOptions;
@@ -197,6 +199,26 @@ async fn a_keyed_handler_that_blocks_its_thread_is_logged_and_may_still_reply() 
         let (reply, ()) = tokio::join!(keyed.call_with("stuck", &(), 2 * DEADLINE), watch);
         reply.unwrap();
         assert!(log.complaint("has blocked its thread").contains("\"stuck\" in `blockers`"));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_node_before_0_1_12_is_refused_with_one_warning() {
+    in_own_process(async || {
+        let log = Log::install();
+        let node = start("a@127.0.0.1").await;
+        let cluster = node.config().cluster.clone();
+        let channel = "membership".parse().unwrap();
+        let mut hello = Hello::of_stranger(cluster, "old@h".parse().unwrap(), channel, [7; 32]);
+        hello.features &= !(1 << 24);
+
+        for _ in 0..3 {
+            let mut raw = crate::support::RawPeer::connect(&node).await;
+            raw.send(&Frame::Hello(Box::new(hello.clone()))).await;
+            assert_eq!(raw.frames_until_closed().await, [Frame::Refuse(Refusal::Version.into())]);
+        }
+        assert_eq!(log.complaints("upgrade the whole cluster to 0.1.12 first").len(), 1);
     })
     .await;
 }

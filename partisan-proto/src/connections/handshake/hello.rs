@@ -14,11 +14,8 @@ use crate::types::{
     ChannelId, Epoch, Incarnation, Instance, Misbehaviour, NodeId, NodeSpec, Nonces, Refusal, Seed,
 };
 use crate::wire::{
-    FEATURE_BROADCAST_AGES, FEATURE_BROADCAST_BATCHES, FEATURE_BROADCAST_FLOW,
-    FEATURE_BROADCAST_PROBES, FEATURE_BROADCAST_SUMMARIES, FEATURE_CUSTOM, FEATURE_DIRECT_NEWS,
-    FEATURE_FENCES, FEATURE_FLOW, FEATURE_GO_AWAY, FEATURE_LEASE_OPTIONS, FEATURE_LEASES,
-    FEATURE_LZ4, FEATURE_ON_DEMAND, FEATURE_ORDER, FEATURE_TIMEOUTS, FEATURE_TLS, FEATURE_TRACES,
-    Hello, Role, VersionRange,
+    BASELINE_FEATURES, FEATURE_BROADCAST_BATCHES, FEATURE_ON_DEMAND, FEATURE_TLS, Hello, Role,
+    VersionRange,
 };
 
 /// What all handshakes of a node share: the source of its hellos and proofs.
@@ -95,21 +92,7 @@ impl Identity {
 
         Hello {
             versions: VersionRange::OURS,
-            features: FEATURE_LZ4
-                | FEATURE_BROADCAST_FLOW
-                | FEATURE_BROADCAST_SUMMARIES
-                | FEATURE_BROADCAST_AGES
-                | FEATURE_BROADCAST_PROBES
-                | FEATURE_CUSTOM
-                | FEATURE_DIRECT_NEWS
-                | FEATURE_FLOW
-                | FEATURE_ORDER
-                | FEATURE_LEASES
-                | FEATURE_FENCES
-                | FEATURE_LEASE_OPTIONS
-                | FEATURE_TIMEOUTS
-                | FEATURE_TRACES
-                | FEATURE_GO_AWAY
+            features: BASELINE_FEATURES
                 | u64::from(of.dial_kind)
                 | self.discovery.features(cx)
                 | if config.on_demand.enabled { FEATURE_ON_DEMAND } else { 0 }
@@ -160,7 +143,8 @@ impl Hello {
 
 /// The checks that both sides make on the other side's hello.
 pub(crate) fn check_hello(me: &Me, config: &Config, theirs: &Hello) -> Result<(), Refusal> {
-    if VersionRange::OURS.common(theirs.versions).is_none() {
+    let has_baseline = theirs.features & BASELINE_FEATURES == BASELINE_FEATURES;
+    if !has_baseline || VersionRange::OURS.common(theirs.versions).is_none() {
         return Err(Refusal::Version);
     }
     if theirs.cluster != config.cluster {

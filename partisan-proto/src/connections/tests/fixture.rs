@@ -11,7 +11,7 @@ use crate::connections::table::Origin;
 use crate::interface::testing::{instance, spec};
 use crate::interface::{Action, DialError, Environment, Notification};
 use crate::types::{Channels, ConnectionId, Epoch, NodeSpec, OpenError};
-use crate::wire::Frame;
+use crate::wire::{BASELINE_FEATURES, Frame};
 
 pub(crate) const TIMED_OUT: DialError = DialError::Open(OpenError::TimedOut);
 
@@ -35,7 +35,7 @@ pub(crate) fn accepted_session(number: usize) -> NewSession {
         spec: dialable(number),
         epoch: Epoch(1),
         secret: 0,
-        features: 0,
+        features: BASELINE_FEATURES,
         max_frame: 1 << 20,
         is_on_demand: false,
         is_for_leases: false,

@@ -14,7 +14,8 @@ use crate::types::{
     Refusal,
 };
 use crate::wire::{
-    Accept, Confirm, ControlMessage, Destination, Frame, Gossip, Hello, Role, VersionRange,
+    Accept, BASELINE_FEATURES, Confirm, ControlMessage, Destination, Frame, Gossip, Hello, Role,
+    VersionRange,
 };
 use crate::{Action, Event, Notification, Outbox};
 
@@ -141,6 +142,19 @@ fn an_acceptor_cannot_begin_a_session_with_an_old_epoch() {
 
     assert_eq!(raw.closed, [CloseReason::Refused(Refusal::NoSession)]);
     assert_eq!(raw.net.node(0).counters().sessions, 0);
+}
+
+#[test]
+fn a_hello_is_refused_if_it_lacks_any_feature_of_the_baseline() {
+    for bit in (0..u64::BITS).map(|place| 1 << place).filter(|bit| BASELINE_FEATURES & bit != 0) {
+        let mut raw = RawPeer::new();
+        raw.send_frame(RawPeer::hello_with(|h| h.features &= !bit));
+        assert_eq!(raw.sent, [Frame::Refuse(Refusal::Version.into())], "{bit:#x}");
+    }
+    assert!(
+        alloc::format!("{}", Refusal::Version)
+            .ends_with("upgrade the whole cluster to 0.1.12 first")
+    );
 }
 
 #[test]

@@ -186,7 +186,8 @@ async fn connections_that_do_not_speak_the_protocol_are_counted_and_closed() {
     let cluster = config().cluster;
     let channel = "membership".parse().unwrap();
     let hello = Hello::of_stranger(cluster, name("raw@h"), channel, [7; 32]);
-    raw.send(&Frame::Hello(Box::new(Hello { features: FEATURE_TLS, ..hello }))).await;
+    raw.send(&Frame::Hello(Box::new(Hello { features: hello.features | FEATURE_TLS, ..hello })))
+        .await;
     assert!(matches!(raw.next_frame().await, Some(Frame::Hello(hello)) if hello.begins_tls()));
     raw.write(b"GET / HTTP/1.1\r\n\r\n").await;
     eventually(|| counters().tls_failures == 1).await;

@@ -2,4 +2,5 @@
 
 mod control_messages;
 mod failure_detection;
+mod releases;
 mod resets;

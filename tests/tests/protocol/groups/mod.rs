@@ -14,7 +14,7 @@ use partisan_proto::processes::groups::{
     GroupCall, GroupReply, GroupServer, MemberChange, MemberRequest, Value,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::wire::{FEATURE_DIRECT_NEWS, Frame};
+use partisan_proto::wire::Frame;
 use partisan_proto::{Config, Duration, NodeId, ProcessId, ProcessName};
 use partisan_sim::showcase::paper::config::hyparview;
 use partisan_sim::{Cut, InFlight, Restart, Verdict, World, tier};
@@ -338,31 +338,4 @@ fn a_new_group_server_learns_names_and_values_across_nodes_without_group_servers
 
     cluster.world.run_for(200 * SECOND);
     cluster.assert_none_left(&[0, far]);
-}
-
-/// Every fourth node hides `FEATURE_DIRECT_NEWS` in its handshake, like an older version.
-#[test]
-#[ignore = "long tier"]
-fn a_node_without_the_direct_updates_feature_gets_updates_through_the_broadcast_tree() {
-    let hide_feature = |world: &mut World| {
-        world.rule(|sent: &InFlight<'_>| match sent.frame {
-            Frame::Hello(hello) if sent.from % 4 == 1 => {
-                let mut hello = hello.clone();
-                hello.features &= !FEATURE_DIRECT_NEWS;
-                Verdict::Rewrite(Frame::Hello(hello).into())
-            }
-            _ => Verdict::Pass,
-        });
-    };
-    let mut cluster =
-        Cluster::without_group_servers(1, Config::default(), hide_feature).with_group_servers();
-
-    let listed = count_frames(
-        &mut cluster.world,
-        |sent| matches!(sent.frame, Frame::Broadcast(it) if it.key.len() == 1 + 4 * 8),
-    );
-
-    cluster.set(0, "typing");
-    cluster.await_agreement(SECOND / 2);
-    assert!(listed.get() >= 2 * (NODES - 1), "{}", listed.get());
 }

@@ -14,7 +14,6 @@ use partisan_proto::config::ManagerConfig;
 use partisan_proto::endpoint::{Endpoint, EndpointOptions, Network};
 use partisan_proto::interface::Snapshot;
 use partisan_proto::types::ConfigError;
-use partisan_proto::wire::{ControlMessage, FEATURE_CUSTOM, Frame};
 use partisan_proto::{Config, Contact, Duration, Node, NodeOptions, NodeSpec};
 use partisan_sim::check::{self, ViolationKind};
 use partisan_sim::explore::{Order, Scope, cluster, explore};
@@ -23,7 +22,7 @@ use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;
 use partisan_sim::run::{CheckOverlay, shrink, sweep, sweep_quietly};
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_sim::{CustomOverlay, Restart, Scenario, Verdict, World, WorldOptions, tier};
+use partisan_sim::{CustomOverlay, Restart, Scenario, World, WorldOptions, tier};
 use tokio::time::{Instant, sleep_until};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -182,28 +181,6 @@ fn a_report_shows_the_ring_and_its_messages() {
     assert_eq!(recording.shape().components, 1);
     let page = recording.html("");
     assert!(page.contains("Ring: 4 nodes") && page.contains("Custom ring"));
-}
-
-#[test]
-fn a_peer_without_the_feature_gets_no_custom_message() {
-    let mut world = world(2);
-    // Node 1 appears to lack the feature. Any custom message to it fails the test.
-    world.rule(|sent| match sent.frame {
-        Frame::Hello(hello) if sent.from == 1 => {
-            let mut hello = hello.clone();
-            hello.features &= !FEATURE_CUSTOM;
-            Verdict::Rewrite(Box::new(Frame::Hello(hello)))
-        }
-        Frame::Control(ControlMessage::Custom(_)) if sent.to == 1 => panic!("{sent:?}"),
-        _ => Verdict::Pass,
-    });
-
-    world.join(0, 1);
-    world.run_for(MINUTE / 6);
-
-    let counters = world.hosts()[0].node().unwrap().counters();
-    // A session has opened, but node 0 stays alone.
-    assert!(counters.sessions > 0 && world.agree(&[0]), "{counters:?}");
 }
 
 #[test]
