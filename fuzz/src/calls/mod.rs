@@ -240,7 +240,11 @@ impl CallDriver for &mut Real {
         Ok(lane.key.map_or_else(|| default_route(to).connection, ConnectionId::from_u64))
     }
 
-    fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {
+    fn send(&mut self, route: CallRoute, mut frame: Frame) -> Result<(), CommandError> {
+        // The model does not predict the remaining time that a request carries.
+        if let Frame::Request { header, .. } = &mut frame {
+            assert!(header.take_timeout().is_some(), "a request lacks its timeout");
+        }
         self.outside.send(route, frame)
     }
 }

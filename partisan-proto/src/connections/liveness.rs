@@ -199,7 +199,7 @@ impl FailureDetector {
         // A close watcher asks the other peers to check the node as well.
         if open.keep_alive.is_close() && cx.config.manager.is_full_mesh() {
             for node in peers.nodes() {
-                if node != silent && cx.routes.controls_flow(node) {
+                if node != silent && cx.routes.has_session(node) {
                     cx.send(node, ControlMessage::Silent { node: silent });
                 }
             }

@@ -32,7 +32,7 @@ use crate::types::{
     ChannelId, Channels, CommandError, Compression, ConnectionId, Epoch, HandlerId, Instance,
     Instant, NodeId,
 };
-use crate::wire::{Destination, FEATURE_FLOW, FEATURE_LEASES, FEATURE_ORDER, Frame, ReceiverId};
+use crate::wire::{Destination, FEATURE_LEASES, Frame, ReceiverId};
 
 /// The lanes to every peer. Clones share their memory, so they are cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,7 +86,7 @@ pub struct PeerRoutes {
     pub epoch: Epoch,
     /// The longest frame that the peer accepts, in bytes.
     pub max_frame: u32,
-    /// Whether the peer reads frames that are compressed with LZ4.
+    /// Whether the peer reads frames that are compressed with LZ4. Every peer does.
     pub reads_lz4: bool,
     /// The membership connection. The session ends with it.
     pub anchor: ConnectionId,
@@ -522,30 +522,33 @@ impl Routes {
         }
     }
 
-    /// Whether the peer supports flow control, and so pauses when a local receiver asks it to.
-    /// Otherwise the only way to apply backpressure is to stop reading from the peer's lanes.
+    /// Whether there is a session with the peer, in the overlay or on demand.
+    pub(crate) fn has_session(&self, node: NodeId) -> bool {
+        matches!(self.peers.get(node), Some(Route::Up { .. }))
+    }
+
+    /// Whether the peer pauses when a local receiver asks it to. Each one with a session does.
     #[must_use]
     pub fn controls_flow(&self, node: NodeId) -> bool {
-        self.has_feature(node, FEATURE_FLOW)
+        self.has_session(node)
     }
 
-    /// Whether the peer accepts process signals on all lanes, which keeps them in order with
-    /// messages.
+    /// Whether the peer accepts process signals on all lanes. Each one with a session does.
     #[must_use]
     pub fn orders_signals(&self, node: NodeId) -> bool {
-        self.has_feature(node, FEATURE_ORDER)
+        self.has_session(node)
     }
 
-    /// Whether this peer has announced [`FEATURE_TIMEOUTS`](crate::wire::FEATURE_TIMEOUTS).
+    /// Whether the peer reads the timeout of a request. Each one with a session does.
     #[must_use]
     pub fn reads_timeouts(&self, node: NodeId) -> bool {
-        self.has_feature(node, crate::wire::FEATURE_TIMEOUTS)
+        self.has_session(node)
     }
 
-    /// Whether this peer has announced [`FEATURE_TRACES`](crate::wire::FEATURE_TRACES).
+    /// Whether the peer reads the trace context of a request. Each one with a session does.
     #[must_use]
     pub fn reads_traces(&self, node: NodeId) -> bool {
-        self.has_feature(node, crate::wire::FEATURE_TRACES)
+        self.has_session(node)
     }
 
     /// Whether this peer has announced [`FEATURE_LEASES`].
@@ -647,7 +650,7 @@ mod tests {
         let reads_lz4 = false;
         routes.up(
             PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels },
-            FEATURE_FLOW,
+            crate::wire::BASELINE_FEATURES,
         );
         routes
     }
@@ -742,7 +745,7 @@ mod tests {
         let reads_lz4 = false;
         routes.up(
             PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels },
-            FEATURE_FLOW,
+            crate::wire::BASELINE_FEATURES,
         );
 
         for channel in [ChannelId::DEFAULT, ChannelId(2)] {

@@ -31,7 +31,7 @@ use core::ops::Range;
 use super::pluggable::strategy::Saved;
 use crate::interface::{Action, Context, Snapshot};
 use crate::types::{Incarnation, NodeId, SnapshotError, read_whole};
-use crate::wire::{ControlMessage, Entry, FEATURE_CUSTOM, write_custom};
+use crate::wire::{ControlMessage, Entry, write_custom};
 
 /// The maximum size of a custom manager's or strategy's persistent state, in bytes.
 pub const MAX_CUSTOM_STATE: usize = 1 << 20;
@@ -48,9 +48,6 @@ impl Context<'_> {
     pub fn send_custom<T: Custom>(&mut self, peer: NodeId, value: &T) -> Result<(), CustomError> {
         if self.routes.membership_connection(peer).is_none() {
             return Err(CustomError::NotConnected(peer));
-        }
-        if !self.routes.has_feature(peer, FEATURE_CUSTOM) {
-            return Err(CustomError::Unsupported(peer));
         }
         self.send(peer, ControlMessage::custom(value)?);
         Ok(())

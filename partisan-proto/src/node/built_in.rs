@@ -28,6 +28,7 @@ use super::Node;
 use crate::interface::{Event, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 use crate::messaging::broadcast::BroadcastTree;
 use crate::processes::mailbox::Load;
+pub use crate::processes::overview::details::FULL_OVERVIEW;
 use crate::types::{
     Bounded, ExitReason, Failure, MAX_TAGS, NodeId, ProcessId, ProcessName, Reference, ReplyTo,
     Serial, SpecError, Tag, read_whole, write_whole,
@@ -52,8 +53,6 @@ pub const TAGS: &str = "partisan.tags";
 pub const BROADCAST_TREE: &str = "partisan.broadcast_tree";
 /// Returns an overview of the application's activity on the node.
 pub const OVERVIEW: &str = "partisan.overview";
-/// Like [`OVERVIEW`], with the additional data that nodes report since 0.1.3.
-pub const FULL_OVERVIEW: &str = "partisan.full_overview";
 
 /// The number of the monitor that a suspended process has on its spawner. It is free because
 /// processes number their own monitors from 1.

@@ -263,14 +263,6 @@ impl CallDriver for Step<'_, '_> {
         }
     }
 
-    fn reads_timeouts(&self, peer: NodeId) -> bool {
-        self.cx.routes.reads_timeouts(peer)
-    }
-
-    fn reads_traces(&self, peer: NodeId) -> bool {
-        self.cx.routes.reads_traces(peer)
-    }
-
     fn trace(&self) -> Option<TraceParent> {
         self.calls.trace
     }

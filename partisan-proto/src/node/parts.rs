@@ -227,14 +227,10 @@ impl Parts<'_> {
                 }
                 // A peer's last signals can arrive after its goodbye has removed its routes, so
                 // accept them without a session too.
-                signal
-                    if cx.routes.orders_signals(peer.node)
-                        || cx.routes.session(peer.node).is_none() =>
-                {
+                signal => {
                     let sender = (peer, connection);
                     optional.processes(cx).receive_in_order(cx, transport, sender, signal);
                 }
-                _ => transport.connections.misbehaved(cx, connection, Misbehaviour::WrongChannel),
             },
             // Never reached, because `Connections` consumes handshake frames.
             Frame::Hello(_) | Frame::Refuse(_) => {}

@@ -14,8 +14,7 @@
 //!
 //! **Ordering.** Messages, calls and signals that one process sends to another on the same lane
 //! take effect in FIFO order. A monitor uses the lane in its options; links and exit signals use
-//! the default channel. To and from nodes of version 0.1.0, signals travel on the membership
-//! channel, so messages may overtake them.
+//! the default channel.
 //!
 //! **Effects of a handler** apply in order under every driver, and before the handler's children
 //! run. That holds for names, spawns, links, flags and aliases. Only output for a slow receiver is

@@ -20,10 +20,6 @@ pub const FEATURE_TIMEOUTS: u64 = 1 << 9;
 /// See [`RequestHeader::mark_trace`].
 pub const FEATURE_TRACES: u64 = 1 << 11;
 
-/// The [`Hello::features`](super::Hello::features) bit of nodes that understand
-/// [`ReplyHeader::GO_AWAY`].
-pub(crate) const FEATURE_GO_AWAY: u64 = 1 << 23;
-
 /// The marker in the top 16 bits of a request number that says that the request has a timeout.
 const TIMED: u64 = 0x71AE;
 /// As [`TIMED`], for a request that also carries a trace context.
@@ -82,7 +78,7 @@ pub struct ReplyHeader {
 }
 
 impl RequestHeader {
-    /// Encodes the caller's remaining timeout, for a peer with [`FEATURE_TIMEOUTS`]. `None` means
+    /// Encodes the caller's remaining timeout. `None` means
     /// that the request never expires, so the server always executes it.
     ///
     /// Drivers and filters pattern-match on this header and its frame, so neither can gain a field.
@@ -137,7 +133,7 @@ impl RequestHeader {
         left != Some(Duration::ZERO)
     }
 
-    /// Marks the payload as ending in a [`TraceParent`], for a peer with [`FEATURE_TRACES`].
+    /// Marks the payload as ending in a [`TraceParent`].
     /// Returns `false` and changes nothing unless [`RequestHeader::with_timeout`] has marked the
     /// header.
     ///

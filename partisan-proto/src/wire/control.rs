@@ -64,10 +64,10 @@ pub enum ControlMessage {
     Process(Box<ProcessMessage>),
     /// Acknowledges reliable messages and messages of monotonic channels.
     Acknowledge(Box<Acknowledgement>),
-    /// Flow control. Sent only to peers with [`FEATURE_FLOW`](super::FEATURE_FLOW).
+    /// Flow control.
     Flow(FlowMessage),
     /// The sender suspects a node that does not respond, so the receiver probes its own connections
-    /// to that node. Sent only to peers with [`FEATURE_FLOW`](super::FEATURE_FLOW).
+    /// to that node.
     #[doc(alias = "suspect")]
     Silent {
         /// The suspected node.
@@ -81,14 +81,12 @@ pub enum ControlMessage {
         /// The proof of the previous secret.
         previous: Box<Proof>,
     },
-    /// A message between lease servers. Sent only to peers with
-    /// [`FEATURE_LEASES`](super::FEATURE_LEASES).
+    /// A message between lease servers.
     Lease(Box<LeaseMessage>),
     /// The sender's driver presents a renewed certificate. Sent only to peers that agreed on
     /// [`tls_protocol`](super::tls_protocol).
     Certificate(Box<RenewedCertificate>),
-    /// A message of a custom manager or strategy. Sent only to peers with
-    /// [`FEATURE_CUSTOM`](super::FEATURE_CUSTOM).
+    /// A message of a custom manager or strategy.
     Custom(Box<CustomMessage>),
     /// A message about a session on demand. Sent only to peers with
     /// [`FEATURE_ON_DEMAND`](super::FEATURE_ON_DEMAND).

@@ -77,8 +77,9 @@ pub enum CustomError {
     /// There is no session with the peer.
     #[error("there is no session with node {0}; send after `Change::PeerUp`")]
     NotConnected(NodeId),
-    /// The peer has not announced [`FEATURE_CUSTOM`].
-    #[error("node {0} runs a release without custom messages; upgrade it")]
+    /// The peer takes no custom messages. This does not occur, because the handshake requires
+    /// [`FEATURE_CUSTOM`].
+    #[error("node {0} takes no custom messages; upgrade it")]
     Unsupported(NodeId),
     /// The encoded value is too long.
     #[error("the value takes {len} bytes, and the limit is {max}; make it smaller")]

@@ -21,7 +21,7 @@ use partisan_proto::interface::{Change, Context, Timer};
 use partisan_proto::membership::joining::Joining;
 use partisan_proto::membership::{JoinInfo, Manager, Views};
 use partisan_proto::types::{CloseReason, ConfigError, Instance, JoinError, Refusal, Ticket};
-use partisan_proto::wire::{Bounded, ControlMessage, Custom, CustomError, StableHasher};
+use partisan_proto::wire::{Bounded, ControlMessage, Custom, StableHasher};
 use partisan_proto::{
     Answer, Command, CommandError, Duration, Incarnation, Instant, Member, Node, NodeId,
     NodeOptions, Notification,
@@ -251,10 +251,7 @@ impl Ring {
         cx.change(Change::Keep { instance, spec, patient: true });
         cx.neighbor_up(instance);
         self.update_table(cx);
-        if let Err(CustomError::Unsupported(_)) = cx.send_custom(node, &self.table_message()) {
-            self.forget(node);
-            cx.change(Change::Release { node, reason: CloseReason::NotWanted });
-        }
+        _ = cx.send_custom(node, &self.table_message());
     }
 
     fn on_peer_down(&mut self, cx: &mut Context<'_>, node: NodeId, reason: CloseReason) {

@@ -1,9 +1,8 @@
 //! Overviews: snapshots of the application's activity on a node, for operators.
 
 use bytes::Bytes;
-use partisan_proto::driver::built_in::{FULL_OVERVIEW, OVERVIEW};
+use partisan_proto::driver::built_in::FULL_OVERVIEW;
 use partisan_proto::processes::overview::Overview;
-use partisan_proto::types::{CallError, Failure};
 
 use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError};
@@ -42,22 +41,14 @@ impl Node {
     /// The [overview](Node::overview) of a connected node.
     ///
     /// # Errors
-    /// [`RequestError`]. A node older than 0.1.2 replies
-    /// [`Failure::NoFunction`](crate::calls::Failure::NoFunction).
+    /// [`RequestError`].
     pub async fn overview_on(
         &self,
         node: impl Into<Recipient>,
         options: impl Into<CallOptions>,
     ) -> Result<Overview, RequestError> {
-        let node = node.into().id();
-        let options = options.into();
-        let ask =
-            async |name| self.call_untraced(function(node, name)?, Bytes::new(), options).await;
-        // Fall back to the basic overview if the node does not offer the full one.
-        let answer = match ask(FULL_OVERVIEW).await {
-            Err(RequestError::Call(CallError::Failed(Failure::NoFunction))) => ask(OVERVIEW).await,
-            answer => answer,
-        };
-        Overview::read(&answer?).map_err(RequestError::Decode)
+        let function = function(node.into().id(), FULL_OVERVIEW)?;
+        let answer = self.call_untraced(function, Bytes::new(), options.into()).await?;
+        Overview::read(&answer).map_err(RequestError::Decode)
     }
 }

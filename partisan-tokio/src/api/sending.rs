@@ -562,11 +562,8 @@ impl Node {
         let published = self.driver.published.load_full();
         let ordering_key = lane.key.or(Some(0));
         let routes = &published.routes;
-        // Signals use their lane if the session orders them with messages. The wait for the
-        // membership connection applies in either case.
-        if routes.orders_signals(node)
-            && let Ok(lane) = published.lane(node, lane.channel, ordering_key, 0)
-        {
+        // A signal takes the membership connection while its lane is not open, so wait for both.
+        if let Ok(lane) = published.lane(node, lane.channel, ordering_key, 0) {
             lane.queue.wait_for_capacity(Share::Signals, SIGNAL_BYTES).await;
         }
         let membership = routes.session(node).map(|peer| peer.anchor);

@@ -49,8 +49,7 @@ pub struct DriverConfig {
     pub signal_queue_bytes: usize,
     /// The maximum number of messages in a mailbox, not counting the batch that its reader has
     /// prefetched. A full mailbox applies backpressure by asking the sending nodes to pause.
-    /// Version 0.1.0 does not understand this request, so the node instead stops reading those
-    /// peers' connections until the mailbox has capacity. Default 65,536.
+    /// Default 65,536.
     pub mailbox_messages: usize,
     /// The maximum bytes of payload in a mailbox, counted as for `mailbox_messages`. The message
     /// that crosses the limit is still accepted. Default 16 MiB.

@@ -115,7 +115,7 @@ impl EventLoop {
         for peer in changed.iter().filter_map(|node| routes.session(*node)) {
             let node = peer.instance.node;
             let max_frame = peer.max_frame;
-            let session = routes.controls_flow(node).then_some(peer.epoch);
+            let session = Some(peer.epoch);
 
             // Cache the name of a node that has a session but is not listed as a peer.
             if routes.peer(node).is_none()

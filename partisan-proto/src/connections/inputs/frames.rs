@@ -96,9 +96,7 @@ impl Connections {
         node: NodeId,
         message: FlowMessage,
     ) {
-        if cx.routes.controls_flow(node)
-            && let Some(connection) = cx.routes.control_connection(node)
-        {
+        if let Some(connection) = cx.routes.control_connection(node) {
             cx.send_on(connection, Frame::Control(ControlMessage::Flow(message)));
         }
     }

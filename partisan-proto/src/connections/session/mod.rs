@@ -32,7 +32,7 @@ use crate::types::{
     Address, CloseReason, ConnectionId, Duration, Epoch, Incarnation, Instance, Instant, NodeId,
     NodeSpec,
 };
-use crate::wire::{ControlMessage, FEATURE_LZ4, Frame, GoodbyeReason, Hello, MIN_FRAME_LIMIT};
+use crate::wire::{ControlMessage, Frame, GoodbyeReason, Hello, MIN_FRAME_LIMIT};
 
 /// What the handshake of a membership connection has established.
 pub(crate) struct NewSession {
@@ -98,7 +98,7 @@ impl Session {
             epoch,
             max_frame: new.max_frame.max(MIN_FRAME_LIMIT),
             anchor: new.connection,
-            reads_lz4: new.features & FEATURE_LZ4 != 0,
+            reads_lz4: true,
             channels: Lanes::none_open(lane_counts),
         };
         cx.routes.up(routes, new.features);

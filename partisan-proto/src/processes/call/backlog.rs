@@ -199,28 +199,20 @@ impl Outgoing {
         Self { address: no_call(peer), message: CallMessage::Follower(follower), wait }
     }
 
-    /// Builds the frame. `timeout` is the remaining time that a request carries; the outer `None`
-    /// means that the peer cannot read it. `has_trace` says whether the peer reads trace contexts.
+    /// Builds the frame. Only a request reads the clock, because it carries its remaining time.
     #[inline]
-    pub(super) fn to_frame(
-        &self,
-        timeout: Option<Option<Duration>>,
-        has_trace: bool,
-    ) -> CallFrame<'_> {
+    pub(super) fn to_frame(&self, now: impl FnOnce() -> Instant) -> CallFrame<'_> {
         let ReplyTo { birth, request, .. } = self.address;
         let reply =
             |failure, payload| CallFrame::Reply(ReplyHeader { birth, request, failure }, payload);
 
         match &self.message {
             CallMessage::Request(to, payload) => {
-                let mut header = RequestHeader { birth, request, to: to.clone() };
-                if let Some(timeout) = timeout {
-                    header = header.with_timeout(timeout);
-                }
-                // The trace context is at the end of the payload. Remove it unless the peer reads
-                // it and the header can flag it.
+                let header = RequestHeader { birth, request, to: to.clone() };
+                let mut header = header.with_timeout(self.wait.left(now()));
+                // The trace context is at the end of the payload. Remove it if the header cannot flag it.
                 let mut payload = Cow::Borrowed(payload);
-                if self.wait.is_traced && !(has_trace && header.mark_trace()) {
+                if self.wait.is_traced && !header.mark_trace() {
                     let length = payload.len().saturating_sub(TraceParent::LENGTH);
                     payload.to_mut().truncate(length);
                 }
@@ -277,7 +269,7 @@ impl Backlog {
             places.extend(followers.map(|(position, _)| (*route, *position)));
         }
         let take = |(route, position)| {
-            Some((route, self.remove(route, position)?.to_frame(None, false).into()))
+            Some((route, self.remove(route, position)?.to_frame(Instant::default).into()))
         };
         places.into_iter().filter_map(take).collect()
     }
@@ -353,8 +345,8 @@ impl Backlog {
         let wait = &outgoing.wait;
         let pacer = self.pacers.get_mut(&route).filter(|pacer| !pacer.missed.is_outlasted_by(wait));
         let timeout = pacer.as_ref().and_then(|pacer| pacer.missed.timeout_of(wait, now));
-        // An older node sends no timeout, so this one is only a guess. No reply is dropped on a
-        // guess.
+        // A very long timeout does not fit the header, so this one is only a guess. No reply is
+        // dropped on a guess.
         let timeout = timeout.filter(|_| wait.limit != Limit::Unknown);
         // Stale: the message has been queued for longer than its caller is expected to keep
         // waiting.

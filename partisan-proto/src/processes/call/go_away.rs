@@ -8,7 +8,7 @@
 //! That conclusion needs every reply, but an interposer can drop one, and another thread can be
 //! about to send one. So both nodes keep a checksum of the replies on each lane, and a go-away
 //! counts only if the two agree. A lane that is reset or not flushed delivers no go-away, and
-//! neither does a node that crashes, or one before 0.1.10. All those calls stay in doubt.
+//! neither does a node that crashes. All those calls stay in doubt.
 
 use alloc::vec::Vec;
 
@@ -25,7 +25,7 @@ use crate::types::{
     CallError, CommandError, ConnectionId, Failure, Incarnation, NodeId, ReplyTo, RequestId,
     read_whole, write_whole,
 };
-use crate::wire::{FEATURE_GO_AWAY, Frame, ReplyHeader};
+use crate::wire::{Frame, ReplyHeader};
 
 /// The maximum number of withheld replies. A further one makes the checksums of its lane differ.
 const MAX_WITHHELD: usize = 1 << 17;
@@ -153,9 +153,7 @@ impl<C> CallTable<C> {
                     unanswered: unanswered.remove(&route).unwrap_or_default(),
                 };
                 let frame = go_away.to_frame();
-                if routes.has_feature(peer, FEATURE_GO_AWAY)
-                    && routes.fits(peer, frame.payload_frame_len()).is_ok()
-                {
+                if routes.fits(peer, frame.payload_frame_len()).is_ok() {
                     frames.push((connection, frame));
                 }
             }

@@ -214,18 +214,6 @@ pub trait CallDriver {
         Vec::new()
     }
 
-    /// Whether requests to this peer carry their remaining time: see
-    /// [`Routes::reads_timeouts`](crate::interface::Routes::reads_timeouts).
-    fn reads_timeouts(&self, _peer: NodeId) -> bool {
-        false
-    }
-
-    /// Whether requests to this peer carry their trace context: see
-    /// [`Routes::reads_traces`](crate::interface::Routes::reads_traces).
-    fn reads_traces(&self, _peer: NodeId) -> bool {
-        false
-    }
-
     /// The trace context of the call that is being made.
     fn trace(&self) -> Option<TraceParent> {
         None

@@ -126,7 +126,7 @@ impl<D: CallDriver> Calls<D> {
         let is_request = matches!(outgoing.message, CallMessage::Request(..));
         // A reply's size is checked when it is sent, so that its caller can get `AnswerTooLarge`.
         let bytes = match is_request {
-            true => self.frame(peer, &outgoing, || self.0.now()).payload_frame_len(),
+            true => outgoing.to_frame(|| self.0.now()).payload_frame_len(),
             false => 0,
         };
         match self.route(peer, lane, bytes) {

@@ -18,10 +18,10 @@ use super::{CallDriver, CallRoute, Deadline, callers, ended};
 use crate::interface::{Call, Lane, Request, Servant};
 use crate::processes::envelope::{RequestKind, request_kind};
 use crate::types::{
-    CallError, CommandError, ConnectionId, ExitReason, Failure, Incarnation, Instance, Instant,
-    NodeId, ProcessId, ReplyTo, RequestId, Serial,
+    CallError, CommandError, ConnectionId, ExitReason, Failure, Incarnation, Instance, NodeId,
+    ProcessId, ReplyTo, RequestId, Serial,
 };
-use crate::wire::{CallFrame, Frame, ReplyHeader, RequestHeader, ServerAt};
+use crate::wire::{Frame, ReplyHeader, RequestHeader, ServerAt};
 
 /// The call protocol, applied to the table of a driver.
 #[derive(Debug)]
@@ -421,7 +421,7 @@ impl<D: CallDriver> Calls<D> {
         let mut outgoing = Outgoing { address, message: CallMessage::Request(to, payload), wait };
         self.add_trace(node, lane, &mut outgoing);
 
-        let frame = self.frame(node, &outgoing, || now);
+        let frame = outgoing.to_frame(|| now);
         let bytes = frame.payload_frame_len();
         let route = match self.route_or_wait(node, lane, bytes, &outgoing) {
             Ok(route) => route,
@@ -651,26 +651,12 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    /// Builds the frame for a message. A request carries its remaining time and its trace context
-    /// if the peer supports them.
-    pub(super) fn frame<'a>(
-        &self,
-        peer: NodeId,
-        outgoing: &'a Outgoing,
-        now: impl FnOnce() -> Instant,
-    ) -> CallFrame<'a> {
-        let is_request = matches!(outgoing.message, CallMessage::Request(..));
-        let has_time = is_request && self.0.reads_timeouts(peer);
-        let has_trace = outgoing.wait.is_traced && self.0.reads_traces(peer);
-        outgoing.to_frame(has_time.then(|| outgoing.wait.left(now())), has_trace)
-    }
-
     /// Returns `false` if the message must be queued. `true` means that it was sent or has failed
     /// permanently.
     fn try_send(&mut self, route: CallRoute, outgoing: &Outgoing) -> bool {
         let address = outgoing.address;
         let message = &outgoing.message;
-        let frame = self.frame(route.peer, outgoing, || self.0.now());
+        let frame = outgoing.to_frame(|| self.0.now());
         let mut sent = self.0.send_borrowed(route, frame);
 
         // If a reply is too large, the caller gets a failure instead.
@@ -678,9 +664,7 @@ impl<D: CallDriver> Calls<D> {
         if is_reply && matches!(sent, Err(CommandError::PayloadTooLarge { .. })) {
             let failure =
                 Outgoing::exempt(address, CallMessage::Reply(Err(Failure::AnswerTooLarge)));
-            let timeout = None;
-            let has_trace = false;
-            sent = self.0.send_borrowed(route, failure.to_frame(timeout, has_trace));
+            sent = self.0.send_borrowed(route, failure.to_frame(|| self.0.now()));
         }
 
         match sent {

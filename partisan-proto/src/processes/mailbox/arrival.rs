@@ -51,7 +51,7 @@ impl<'a> Arrival<'a> {
 pub struct Sender {
     /// The peer.
     pub node: NodeId,
-    /// The session, if the peer supports flow control. A pause lasts only as long as its session.
+    /// Its session, unless that has ended. A pause lasts only as long as its session.
     pub session: Option<Epoch>,
 }
 
@@ -59,7 +59,6 @@ impl Sender {
     /// A peer in its present session.
     #[must_use]
     pub fn of(routes: &Routes, node: NodeId) -> Self {
-        let session = routes.session(node).filter(|_| routes.controls_flow(node));
-        Self { node, session: session.map(|session| session.epoch) }
+        Self { node, session: routes.session(node).map(|session| session.epoch) }
     }
 }

@@ -32,7 +32,7 @@
 //!
 //! In return, it needs memory for the messages in flight when many senders hit one full mailbox.
 //! [`FlowControl`] bounds that memory across all mailboxes. Beyond that bound, and for a peer
-//! without [`FEATURE_FLOW`](crate::wire::FEATURE_FLOW), the node stops reading the lane.
+//! whose session has ended, the node stops reading the lane.
 //!
 //! [`Hold`]: crate::wire::FlowMessage::Hold
 //! [`Resume`]: crate::wire::FlowMessage::Resume

@@ -92,8 +92,8 @@ impl Subscription {
         self.progress_at.is_some() && self.admission.admits_local()
     }
 
-    /// Whether a connection may deliver a broadcast. A full queue refuses only if the peer has no flow
-    /// control, or if the node's mailboxes have used up their overflow budget. The connection then checks
+    /// Whether a connection may deliver a broadcast. A full queue refuses only if the peer's session has
+    /// ended, or if the node's mailboxes have used up their overflow budget. The connection then checks
     /// again when the subscriber has taken a message, or has stalled.
     pub fn has_capacity(&self, sender: Sender, flow: &mut impl SharedFlow) -> bool {
         self.is_lossy

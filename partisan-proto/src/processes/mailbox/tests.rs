@@ -86,12 +86,12 @@ fn each_peer_is_paused_once_per_session() {
 }
 
 #[test]
-fn a_full_mailbox_blocks_a_peer_without_flow_control() {
+fn a_full_mailbox_blocks_a_peer_whose_session_has_ended() {
     let flow = &mut FlowControl::default();
     let mut mailbox = filled(Admission::new(TWO), flow);
     mailbox.pause();
-    let old = Sender { session: None, ..peer(1, 1) };
-    assert!(!mailbox.admits(PLAIN, old, flow) && !mailbox.admits(INDIRECT, old, flow));
+    let gone = Sender { session: None, ..peer(1, 1) };
+    assert!(!mailbox.admits(PLAIN, gone, flow) && !mailbox.admits(INDIRECT, gone, flow));
     assert_eq!(requests(flow), []);
 }
 

@@ -1,7 +1,7 @@
-//! The overview fields that nodes of version 0.1.2 do not know, and their compatible encoding.
+//! The details of an overview, and their encoding.
 //!
-//! Nodes of 0.1.2 reject an overview with extra bytes. So these fields are omitted from the binary
-//! encoding of an [`Overview`], and are appended to it in the reply to [`FULL_OVERVIEW`]. A reader
+//! The binary encoding of an [`Overview`] is frozen and lacks these fields. So they are appended to it
+//! in the reply to [`FULL_OVERVIEW`]. A reader
 //! ignores trailing bytes that it does not know, so later versions can append more. Human-readable
 //! formats, such as JSON, include all fields.
 
@@ -12,8 +12,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Detour, KeyedCalls, Overview};
-use crate::driver::built_in::FULL_OVERVIEW;
 use crate::types::{Failure, NodeId, write_whole};
+
+/// Like [`OVERVIEW`](crate::driver::built_in::OVERVIEW), with problems, warnings and the details of keyed servers.
+pub const FULL_OVERVIEW: &str = "partisan.full_overview";
 
 /// Statistics of the shards and servers of one kind on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,12 +48,15 @@ pub struct ShedCounts {
     pub threads: usize,
 }
 
-/// The problems, and the details of each kind of keyed servers.
-type Details = (Vec<String>, Vec<Option<KeyedDetails>>);
-/// The fields that nodes of 0.1.4 and later append: the warnings, and the calls of each kind.
-type Extension = (Vec<String>, Vec<Option<KeyedCalls>>);
-/// The field that nodes of 0.1.6 and later append: the probations and the detours of each kind.
-type Faults = Vec<(Vec<NodeId>, Vec<Detour>)>;
+/// What the full overview appends: the problems and the warnings of the node, and for each kind of keyed
+/// servers its details, its calls, and its probations and detours.
+type Appendix = (
+    Vec<String>,
+    Vec<Option<KeyedDetails>>,
+    Vec<String>,
+    Vec<Option<KeyedCalls>>,
+    Vec<(Vec<NodeId>, Vec<Detour>)>,
+);
 
 impl Overview {
     /// Encodes the reply of the function with this name: [`OVERVIEW`](crate::driver::built_in::OVERVIEW) or
@@ -78,27 +83,18 @@ impl Overview {
     /// If the bytes are not a valid overview.
     pub fn read(answer: &[u8]) -> Result<Self, postcard::Error> {
         let (mut overview, rest) = postcard::take_from_bytes::<Self>(answer)?;
-        // The sections after the overview are optional: a reply may end before each of them.
         if rest.is_empty() {
             return Ok(overview);
         }
 
-        let ((problems, keyed), rest) = postcard::take_from_bytes::<Details>(rest)?;
+        let (problems, details, warnings, calls, faults) = postcard::from_bytes::<Appendix>(rest)?;
         overview.problems = problems;
-        overview.keyed.iter_mut().zip(keyed).for_each(|(it, details)| it.details = details);
-        if rest.is_empty() {
-            return Ok(overview);
-        }
-
-        let ((warnings, calls), rest) = postcard::take_from_bytes::<Extension>(rest)?;
         overview.warnings = warnings;
-        overview.keyed.iter_mut().zip(calls).for_each(|(it, calls)| it.calls = calls);
-        if !rest.is_empty() {
-            for (keyed, faults) in
-                overview.keyed.iter_mut().zip(postcard::from_bytes::<Faults>(rest)?)
-            {
-                (keyed.on_probation, keyed.detours) = faults;
-            }
+        let kinds = details.into_iter().zip(calls).zip(faults);
+        for (keyed, ((details, calls), faults)) in overview.keyed.iter_mut().zip(kinds) {
+            keyed.details = details;
+            keyed.calls = calls;
+            (keyed.on_probation, keyed.detours) = faults;
         }
         Ok(overview)
     }

@@ -54,7 +54,7 @@
 mod calls;
 mod concerns;
 pub(crate) mod counts;
-mod details;
+pub(crate) mod details;
 mod mailboxes;
 mod services;
 #[cfg(test)]
@@ -97,8 +97,7 @@ pub struct Overview<N = NodeId> {
     pub leases: Option<Leases<N>>,
     /// The first [`MAX_KINDS`] kinds of keyed servers, by name.
     pub keyed: Vec<Keyed<N>>,
-    /// Human-readable reasons why the node cannot get leases or fencing tokens. Always empty for
-    /// nodes of 0.1.2.
+    /// Human-readable reasons why the node cannot get leases or fencing tokens.
     #[serde(default, with = "details")]
     pub problems: Vec<String>,
     /// Human-readable descriptions of what an operator should correct, such as a missing secret or

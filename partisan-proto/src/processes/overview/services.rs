@@ -136,14 +136,13 @@ pub struct Keyed<N = NodeId> {
     pub failed: u64,
     /// The routers of this node and of the connected ones.
     pub routers: Vec<Router<N>>,
-    /// `None` for a node of 0.1.2.
+    /// Statistics of the shards and servers. Only a full overview has them.
     #[serde(default, with = "super::details")]
     pub details: Option<KeyedDetails>,
-    /// `None` for a node before 0.1.4.
+    /// Statistics of the calls. Only a full overview has them.
     #[serde(default, with = "super::details")]
     pub calls: Option<KeyedCalls>,
     /// The hosts that take no shards for now, because they keep crashing or losing their quorum.
-    /// Empty for a node before 0.1.6.
     #[serde(default = "Vec::new", with = "super::details")]
     pub on_probation: Vec<N>,
     /// The hosts that this node reaches only through another node.

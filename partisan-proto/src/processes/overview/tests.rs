@@ -211,13 +211,9 @@ fn details_are_appended_only_to_the_full_overview() {
     let full = new.write(FULL_OVERVIEW).unwrap();
     assert_eq!(short, write_whole(&old).unwrap());
 
-    // Each of these releases appends fields to the encoding of the one before.
-    let of_0_1_3 = [&short[..], &[1, 1, b'p', 1, 1, 1, 2, 3, 4, 5]].concat();
-    let of_0_1_5 = [&of_0_1_3[..], &[0, 1, 0]].concat();
-    assert_eq!(full, [&of_0_1_5[..], &[1, 0, 0]].concat());
+    let details = [1, 1, b'p', 1, 1, 1, 2, 3, 4, 5];
+    assert_eq!(full, [&short[..], &details, &[0, 1, 0], &[1, 0, 0]].concat());
 
-    assert_eq!(Overview::read(&of_0_1_5), Ok(new.clone()));
-    assert_eq!(Overview::read(&of_0_1_3), Ok(new.clone()));
     assert_eq!(Overview::read(&short), Ok(old));
     assert_eq!(Overview::read(&[&full[..], b"of a later version"].concat()), Ok(new.clone()));
     assert!(Overview::read(&full[..full.len() - 1]).is_err());

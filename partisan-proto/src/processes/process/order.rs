@@ -20,9 +20,6 @@
 //!
 //! The receiver drops duplicates. Each signal has a sequence number (its *place*) within a
 //! *series*, and the receiver tracks the highest number that it has handled in each series.
-//!
-//! Peers without [`FEATURE_ORDER`](crate::wire::FEATURE_ORDER) get all signals on the membership
-//! channel.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -236,8 +233,7 @@ impl Processes {
         if self.order.must_wait(cx, &self.registry, node, lane, &message) {
             return cx.on_demand(Step::Signal(node, lane, message));
         }
-        if !cx.routes.orders_signals(node) {
-            send(cx, node, message);
+        if !cx.routes.has_session(node) {
             return;
         }
 

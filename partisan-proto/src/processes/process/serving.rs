@@ -8,8 +8,7 @@ impl<'a> ActorContext<'a> {
     /// Returns the time until the caller of the current request times out. A handler can use this
     /// as the timeout of its own calls.
     ///
-    /// `None` for other inputs, for a call without a timeout, and for a caller on a node before
-    /// 0.1.3.
+    /// `None` for other inputs, and for a call without a timeout.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
         self.deadline.map(|deadline| deadline.since(self.now()))

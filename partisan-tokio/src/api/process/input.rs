@@ -75,7 +75,7 @@ impl Request {
     }
 
     /// The time until the caller's timeout, or zero if it no longer waits. `None` for a call
-    /// without a timeout, and for a caller on a node older than 0.1.3.
+    /// without a timeout.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
         self.driver.time_left(&self.reply_to)

@@ -218,14 +218,6 @@ impl CallDriver for CallAdapter<'_> {
         }
     }
 
-    fn reads_timeouts(&self, peer: NodeId) -> bool {
-        self.published(|it| it.routes.reads_timeouts(peer))
-    }
-
-    fn reads_traces(&self, peer: NodeId) -> bool {
-        self.published(|it| it.routes.reads_traces(peer))
-    }
-
     #[inline]
     fn trace(&self) -> Option<TraceParent> {
         self.trace

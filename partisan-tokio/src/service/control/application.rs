@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::overlay::name;
 use super::requests::{OverviewRow, ShardRow, ShardsRow};
-use crate::calls::{Failure, RequestError};
+use crate::calls::RequestError;
 use crate::operations::overview::{MAX_KINDS, Overview};
 use crate::{CallError, KeyedOptions, Node, NodeId};
 
@@ -97,9 +97,6 @@ pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String,
     if kinds.is_empty() {
         return Err(format!("{name} has no keyed servers"));
     }
-    if kinds.iter().any(|keyed| keyed.details.is_none()) {
-        return Err(format!("{name} runs 0.1.2, which cannot be drained; stop it instead"));
-    }
 
     let drain_kind = async |kind: &str| {
         let options = KeyedOptions::new(kind).map_err(|error| error.to_string())?;
@@ -138,16 +135,9 @@ async fn fetch_overview_within(
     if of == node.id() {
         return Ok(node.overview().await);
     }
-    node.overview_on(of, timeout).await.map_err(|error| describe_error(&name(node, of), &error))
-}
-
-fn describe_error(name: &str, error: &RequestError) -> String {
-    match error {
-        RequestError::Call(CallError::Failed(Failure::NoFunction)) => format!(
-            "{name} runs an earlier release, which has no overview; upgrade it, or use `processes`"
-        ),
-        error => format!("{name} does not answer: {error}"),
-    }
+    node.overview_on(of, timeout)
+        .await
+        .map_err(|error| format!("{} does not answer: {error}", name(node, of)))
 }
 
 #[cfg(test)]
@@ -198,14 +188,5 @@ mod tests {
         let hosts: Vec<_> = found.nodes.iter().map(|row| row.node.as_str()).collect();
         assert_eq!(hosts, [host.name().as_str()], "{:?}", found.missing);
         assert!(!observer.is_connected(host.id()));
-    }
-
-    #[test]
-    fn a_missing_overview_function_is_reported_as_an_older_release() {
-        let text = describe_error("b@h", &CallError::Failed(Failure::NoFunction).into());
-        assert!(text.starts_with("b@h runs an earlier release"), "{text}");
-        assert!(
-            describe_error("b@h", &CallError::Timeout.into()).starts_with("b@h does not answer")
-        );
     }
 }

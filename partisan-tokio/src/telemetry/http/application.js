@@ -5,7 +5,6 @@ const SHARDS = 256;
 const MAX_KEYS = 5;
 const COLORS = 8;  // the classes color-0 and so on; with more nodes they repeat
 const ROLES = { host: "takes shards", "cut-off": "no majority", client: "only calls", leaving: "leaving" };
-// Nodes of 0.1.2 do not tell these.
 const DETAILS = [["shards moving", "moving"], ["shards moved", "moves"], ["waits for votes", "vote_waits"], ["crashes", "crashes"]];
 
 let holders = [];  // what each node has said about its shards

@@ -164,12 +164,8 @@ impl Full {
             }
         }
 
-        // A peer of version 0.1.0, recognized by its lack of flow control, would reply to an empty
-        // entry with its own entry, and the two nodes would loop forever.
-        if !nodes.is_empty() && cx.routes.controls_flow(from) {
-            for delta in split_into_deltas(nodes.iter().copied().map(empty_entry)) {
-                cx.send(from, ControlMessage::Gossip(Gossip::Delta(delta)));
-            }
+        for delta in split_into_deltas(nodes.iter().copied().map(empty_entry)) {
+            cx.send(from, ControlMessage::Gossip(Gossip::Delta(delta)));
         }
     }
 
@@ -240,7 +236,7 @@ impl Full {
     }
 
     /// The snapshot entries of forgotten members. Each is stored as its last entry followed by an
-    /// empty entry as a marker. Version 0.1.0 reads such a pair as an ordinary member.
+    /// empty entry as a marker.
     pub(super) fn saved_forgotten(&self) -> impl Iterator<Item = Entry> {
         self.forgotten.entries().flat_map(|entry| [entry.clone(), empty_entry(entry.node)])
     }

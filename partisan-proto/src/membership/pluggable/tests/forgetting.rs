@@ -1,8 +1,7 @@
 //! Tests of forgotten and unconfirmed members: when they are dropped, gossiped and persisted.
 
 use super::*;
-use crate::interface::PeerRoutes;
-use crate::types::{Duration, Epoch};
+use crate::types::Duration;
 use crate::wire::{Request, Summary, SummaryEntry};
 
 const A: ConnectionId = ConnectionId::accepted(2);
@@ -122,23 +121,6 @@ fn dials_of_a_forgotten_member_alternate_between_known_and_reported_address() {
 }
 
 #[test]
-fn a_v0_1_0_peer_gets_no_reply_about_forgotten_members() {
-    let (mut machine, a, x) = with_forgotten();
-    // The peer announces no features.
-    let channels = vec![vec![Some(A)], vec![None]].into();
-    let instance = instance(&a, 1);
-    let epoch = Epoch(1);
-    let max_frame = 1 << 20;
-    let reads_lz4 = true;
-    let anchor = A;
-    let routes = PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels };
-    machine.routes.up(routes, 0);
-
-    let output = machine.receive(instance, delta(&[x]));
-    assert!(output.sent().is_empty());
-}
-
-#[test]
 fn a_forgotten_member_is_restored_when_it_sends_its_own_entry() {
     let (mut machine, _, x) = with_forgotten();
     let spec = spec_at("x", 3);
@@ -167,8 +149,8 @@ fn a_removal_applies_to_forgotten_members_too() {
 }
 
 #[test]
-fn v0_1_0_reads_stored_forgotten_members_as_members() {
-    let (mut machine, _, x) = with_forgotten();
+fn a_forgotten_member_stays_forgotten_after_a_restart() {
+    let (mut machine, ..) = with_forgotten();
     let output = machine.change(Change::Stopping);
     let stored = output.persisted().last().map(|bytes| Snapshot::decode(bytes).unwrap());
     let stored = stored.unwrap_or_else(|| {
@@ -176,19 +158,10 @@ fn v0_1_0_reads_stored_forgotten_members_as_members() {
         Snapshot { name: machine.me.spec.name().clone(), incarnation: joined, joined, entries }
     });
 
-    let mut again = self::machine("m", 1, 11, config(), Some(stored.clone()));
+    let mut again = self::machine("m", 1, 11, config(), Some(stored));
     let output = again.start();
     assert_eq!(again.names(), ["a", "m"]);
     assert!(output.notifications().is_empty());
-
-    // Version 0.1.0 merges every stored entry into its member set.
-    let lifetime = Duration::from_secs(60);
-    let limits = Limits { members: 100, removals: 100, spread: lifetime, memory: lifetime };
-    let mut released = MemberSet::new(limits);
-    for entry in &stored.entries {
-        released.merge(entry, Instant::ZERO).unwrap();
-    }
-    assert!(released.presence(x.node).is_some());
 }
 
 #[test]

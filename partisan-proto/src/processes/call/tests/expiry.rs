@@ -1,4 +1,4 @@
-//! Tests of expiry: callers on older nodes that send no timeouts, and pacing in a `Node`.
+//! Tests of expiry: callers whose timeouts are unknown, and pacing in a `Node`.
 
 use super::super::queue::ServerQueue;
 use super::super::wait::{Limit, Wait};
@@ -7,7 +7,7 @@ use crate::processes::call::counters::AtomicCounters;
 use crate::types::RequestId;
 
 #[test]
-fn the_timeout_of_an_older_node_is_inferred_from_its_withdrawals() {
+fn an_unknown_timeout_is_inferred_from_its_withdrawals() {
     let mut queue = ServerQueue::default();
     let counters = AtomicCounters::default();
     let at = Instant::from_millis;

@@ -62,10 +62,6 @@ impl CallDriver for &mut Recorder {
         Ok(route(to.as_u64()).connection)
     }
 
-    fn reads_timeouts(&self, _: NodeId) -> bool {
-        true
-    }
-
     fn trace(&self) -> Option<TraceParent> {
         TraceParent::new([1; 16], [2; 8], 1)
     }
@@ -79,7 +75,7 @@ impl CallDriver for &mut Recorder {
         }
         self.sent.push(match frame {
             Frame::Request { mut header, payload } => {
-                assert!(payload.is_empty(), "a peer that reads no trace context gets none");
+                assert_eq!(payload.len(), TraceParent::LENGTH, "only the trace context");
                 header.take_timeout();
                 ("request", header.request.number)
             }
