@@ -19,8 +19,8 @@ use crate::processes::call::CallRoute;
 use crate::processes::host::{Notice, Sender, is_death_report};
 use crate::types::log;
 use crate::types::{
-    ChannelId, CommandError, ConnectionId, ExitReason, Instance, Misbehaviour, NodeId, RequestId,
-    Serial, Ticket, TimerId,
+    ChannelId, CommandError, ConnectionId, ExitReason, Instance, NodeId, RequestId, Serial, Ticket,
+    TimerId,
 };
 use crate::wire::{ControlMessage, Destination, FlowMessage, Frame, ProcessMessage, RelayedFrame};
 
@@ -273,7 +273,7 @@ impl Parts<'_> {
             ControlMessage::OnDemand(message) => {
                 transport.connections.on_demand_message(cx, self.optional, from.node, *message);
             }
-            status if Broadcasts::is_status(cx.routes, from.node, &status) => {
+            status if Broadcasts::is_status(&status) => {
                 self.broadcast.receive_status(cx, from.node, status);
             }
             retraction if DiscoveryFlag::is_retraction(cx, from.node, &retraction) => {

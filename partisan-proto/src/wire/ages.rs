@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 use super::{Bounded, Custom, MAX_HOLDINGS};
 use crate::types::{Instance, MessageId};
 
-/// The feature bit for nodes that understand [`AgeMessage`].
-pub(crate) const FEATURE_BROADCAST_AGES: u64 = 1 << 22;
-
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AgeMessage {
     /// Requests the ages of the cached messages of these origins.

@@ -80,7 +80,7 @@ mod varint;
 
 #[doc(no_inline)]
 pub use crate::types::{Bounded, DecodeError, read_whole};
-pub(crate) use ages::{AgeMessage, FEATURE_BROADCAST_AGES};
+pub(crate) use ages::AgeMessage;
 pub use app::{AppHeader, Destination, DestinationName, MAX_APP_HEADER, encode_app_header};
 pub use batch::FEATURE_BROADCAST_BATCHES;
 pub(crate) use batch::{BatchBuilder, BatchCursor, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};
@@ -130,7 +130,6 @@ pub(crate) use on_demand::{
 };
 pub use on_demand::{FEATURE_ON_DEMAND, OnDemandMessage};
 pub use partition::{MAX_PARTITIONS, PartitionId, PartitionMessage};
-pub(crate) use plumtree::FEATURE_BROADCAST_PROBES;
 pub use plumtree::{
     Announcement, Graft, Heartbeat, Holdings, MAX_ANNOUNCED, MAX_HEARTBEATS, MAX_HOLDINGS,
     MAX_NOT_FOUND, PlumtreeMessage, Range, Subject, TreeId, Wanted,
@@ -138,8 +137,8 @@ pub use plumtree::{
 pub use process::{FEATURE_ORDER, ProcessAt, ProcessMessage, TargetAt};
 pub use progress::FEATURE_BROADCAST_FLOW;
 pub(crate) use progress::{
-    FEATURE_BROADCAST_SUMMARIES, FlowStatus, MAX_STATUS_ORIGINS, MAX_STATUS_RANGES,
-    MAX_TRAFFIC_HANDLERS, Progress, RangeList, SUMMARY_BUCKETS, StatusKind, Traffic,
+    FlowStatus, MAX_STATUS_ORIGINS, MAX_STATUS_RANGES, MAX_TRAFFIC_HANDLERS, Progress, RangeList,
+    SUMMARY_BUCKETS, StatusKind, Traffic,
 };
 pub use refuse::Refuse;
 pub use relay::{

@@ -7,10 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::{Bounded, MAX_KEY};
 use crate::types::{HandlerId, Instance, MessageId};
 
-/// The feature bit of nodes that keep a backlog cached after a GRAFT for its start, so that the rest can be
-/// requested later. Between two such nodes, a GRAFT also waits for a lane that is not open yet.
-pub(crate) const FEATURE_BROADCAST_PROBES: u64 = 1 << 24;
-
 /// The maximum number of heartbeats in one message.
 pub const MAX_HEARTBEATS: usize = 256;
 /// The maximum number of entries in one IHAVE or GRAFT. With keys of maximum length, they fill

@@ -10,9 +10,6 @@ use crate::types::{HandlerId, Instance, NodeId};
 /// membership connection.
 pub const FEATURE_BROADCAST_FLOW: u64 = 1 << 14;
 
-/// The feature bit for nodes that understand [`StatusKind::Summary`] and [`StatusKind::Recall`].
-pub(crate) const FEATURE_BROADCAST_SUMMARIES: u64 = 1 << 19;
-
 /// The number of digests in a [`StatusKind::Summary`].
 pub(crate) const SUMMARY_BUCKETS: usize = u16::BITS as usize;
 /// The maximum number of origins in one [`FlowStatus`].

@@ -15,7 +15,7 @@ use super::env::Env;
 use super::log::{Cache, Log};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Bounded, Duration, Instance, Instant, MessageId, NodeId};
-use crate::wire::{AgeMessage, ControlMessage, FEATURE_BROADCAST_AGES, MAX_HOLDINGS, Range};
+use crate::wire::{AgeMessage, ControlMessage, MAX_HOLDINGS, Range};
 
 /// The maximum number of marks. Beyond it, messages count from their arrival.
 const MAX_MARKS: usize = 1 << 14;
@@ -49,7 +49,7 @@ impl Ages {
         from: NodeId,
         held: &[Range],
     ) {
-        if !cx.routes.has_feature(from, FEATURE_BROADCAST_AGES) {
+        if !cx.routes.has_session(from) {
             return;
         }
         let mut origins = Vec::new();
@@ -174,9 +174,7 @@ fn send_marks(cx: &mut Env<'_>, node: NodeId, marks: &[Mark]) {
 }
 
 fn send(cx: &mut Env<'_>, node: NodeId, message: &AgeMessage) {
-    if cx.routes.has_feature(node, FEATURE_BROADCAST_AGES)
-        && let Ok(message) = ControlMessage::custom(message)
-    {
+    if let Ok(message) = ControlMessage::custom(message) {
         cx.send(node, message);
     }
 }

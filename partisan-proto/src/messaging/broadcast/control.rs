@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 use super::trees::Damage;
 use crate::interface::{Context, Dissemination, Share};
 use crate::types::{HandlerId, NodeId};
-use crate::wire::{BroadcastMessage, FEATURE_DIRECT_NEWS, MAX_KEY};
+use crate::wire::{BroadcastMessage, MAX_KEY};
 
 /// The first byte of the key of a direct broadcast. The eight-byte IDs of the skipped peers follow,
 /// and then one more byte if the message is ephemeral.
@@ -104,10 +104,7 @@ pub(super) fn make_direct(
     let mut key = vec![DIRECT];
     let mut reached = vec![];
     for node in cx.routes.nodes() {
-        if cx.neighbors.contains(node)
-            && cx.routes.has_feature(node, FEATURE_DIRECT_NEWS)
-            && has_lane(node)
-        {
+        if cx.neighbors.contains(node) && has_lane(node) {
             reached.push(node);
         } else {
             key.extend(node.as_u64().to_be_bytes());

@@ -18,12 +18,7 @@ use crate::config::Config;
 use crate::interface::{Context, Neighbors, Routes};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Instance, NodeId};
-use crate::wire::{FEATURE_BROADCAST_FLOW, StableHasher};
-
-/// Whether a neighbor acknowledges broadcasts and respects credit. Nodes before 0.1.6 do not.
-pub(super) fn has_flow_control(routes: &Routes, node: NodeId) -> bool {
-    routes.has_feature(node, FEATURE_BROADCAST_FLOW)
-}
+use crate::wire::StableHasher;
 
 /// Whether a neighbor is the origin itself, in the same incarnation, and so has all its messages.
 pub(super) fn is_origin(routes: &Routes, node: NodeId, origin: Instance) -> bool {

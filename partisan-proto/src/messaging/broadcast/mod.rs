@@ -65,7 +65,7 @@
 //! needs for a few dozen messages, or for a whole window if the overlay moves them behind it. Its
 //! backlog is kept by the nodes that were its neighbors when it built up, so it loses that backlog,
 //! and is told so, if all of them crash. A link that HyParView drops lasts until other neighbors
-//! cover its backlog. A node keeps at most eight such links, and none to a node before 0.1.7.
+//! cover its backlog. A node keeps at most eight such links.
 //!
 //! A sender's own backlog can delay its other handlers. They overtake it only until their messages
 //! add up to a sixteenth of it, and then they wait too. That is about 1 MiB, where each message
@@ -185,8 +185,7 @@ use crate::types::{
     Seed,
 };
 use crate::wire::{
-    AgeMessage, BroadcastMessage, ControlMessage, Custom, FEATURE_BROADCAST_AGES,
-    FEATURE_BROADCAST_FLOW, FlowStatus, PlumtreeMessage,
+    AgeMessage, BroadcastMessage, ControlMessage, Custom, FlowStatus, PlumtreeMessage,
 };
 
 /// A node's broadcast component. Until the [`Engine`] is allocated on first use, it holds little
@@ -356,12 +355,9 @@ impl Broadcasts {
         self.step(cx, |engine, cx| engine.on_plumtree(cx, from, message));
     }
 
-    /// Whether a custom message is a status of flow control, or about ages. An older node's custom manager
-    /// might use the same name. A session that is closing has no route any more, but still receives.
-    pub(crate) fn is_status(routes: &Routes, from: NodeId, message: &ControlMessage) -> bool {
-        let has = |feature| routes.has_feature(from, feature) || routes.peer(from).is_none();
-        (is_named(message, FlowStatus::NAME) && has(FEATURE_BROADCAST_FLOW))
-            || (is_named(message, AgeMessage::NAME) && has(FEATURE_BROADCAST_AGES))
+    /// Whether a custom message is a status of flow control, or about ages.
+    pub(crate) fn is_status(message: &ControlMessage) -> bool {
+        is_named(message, FlowStatus::NAME) || is_named(message, AgeMessage::NAME)
     }
 
     /// Handles a message for which [`Broadcasts::is_status`] holds.

@@ -23,14 +23,13 @@ use alloc::vec::Vec;
 
 use super::env::Env;
 use super::gauge::Gauge;
-use super::links::has_flow_control;
 use super::log::SHARED_OVERHEAD;
 use super::run::Run;
 use crate::types::ordered::OrderedMap;
 
 use crate::interface::{Notification, SubscriberState};
-use crate::types::{HandlerId, Instance, NodeId};
-use crate::wire::{BatchCursor, ControlMessage, FlowMessage, ReceiverId};
+use crate::types::{HandlerId, Instance};
+use crate::wire::BatchCursor;
 
 /// The handlers whose subscribers or store are not ready.
 #[derive(Debug, Default, Hash)]
@@ -45,8 +44,6 @@ struct Consumer {
     backlog: Option<u64>,
     /// What each origin has sent since the queue became full, less its share of what was taken.
     origins: OrderedMap<Instance, Gauge>,
-    /// The neighbors without flow control for broadcasts that were asked to pause instead.
-    paused: Vec<NodeId>,
 }
 
 /// The size of messages in a subscriber's queue. It is at most their weight in any cache, so a neighbor
@@ -140,22 +137,11 @@ impl Consumers {
             if self.0[index].state == state {
                 return self.0[index].on_backlog(backlog);
             }
-            let before = self.0.remove(index);
-            origins.extend(before.origins.keys());
-            for node in before.paused {
-                let resume = FlowMessage::Resume(ReceiverId::of_handler(handler));
-                cx.send_in_session(node, ControlMessage::Flow(resume));
-            }
+            origins.extend(self.0.remove(index).origins.keys());
         }
 
         if state != SubscriberState::Ready {
-            self.0.push(Consumer {
-                handler,
-                state,
-                backlog,
-                origins: OrderedMap::new(),
-                paused: Vec::new(),
-            });
+            self.0.push(Consumer { handler, state, backlog, origins: OrderedMap::new() });
         }
 
         // A timeout of zero means that no subscriber is ever waited for, so that is no news.
@@ -182,23 +168,5 @@ impl Consumers {
         consumer.backlog = consumer.backlog.map(|backlog| backlog.saturating_add(size));
         consumer.origins.entry(run[0].id.origin).or_default().add(size.max(min_weight), window);
         true
-    }
-
-    /// Asks a neighbor that knows no credit to pause while a handler's consumer is full.
-    pub(crate) fn pause(&mut self, cx: &mut Env<'_>, handler: HandlerId, via: NodeId) {
-        let Some(consumer) = self.0.iter_mut().find(|it| it.is_full(handler)) else { return };
-        let hold = ControlMessage::Flow(FlowMessage::Hold(ReceiverId::of_handler(handler)));
-        if !has_flow_control(cx.routes, via)
-            && cx.routes.controls_flow(via)
-            && !consumer.paused.contains(&via)
-            && cx.send(via, hold)
-        {
-            consumer.paused.push(via);
-        }
-    }
-
-    /// A pause ends with its session.
-    pub(crate) fn on_session_closed(&mut self, node: NodeId) {
-        self.0.iter_mut().for_each(|consumer| consumer.paused.retain(|paused| *paused != node));
     }
 }

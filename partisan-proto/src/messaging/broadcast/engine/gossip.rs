@@ -10,8 +10,7 @@ use crate::messaging::broadcast::control::{
     STALE, has_reached, is_announced, is_control, is_direct, is_ephemeral,
 };
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::flow::acknowledge_by_ihave;
-use crate::messaging::broadcast::links::{has_flow_control, is_draining, is_origin};
+use crate::messaging::broadcast::links::{is_draining, is_origin};
 use crate::messaging::broadcast::repair::Expected;
 use crate::messaging::broadcast::run::{Onward, Run, last_id, message_count, run_len};
 use crate::messaging::broadcast::trees::announcement;
@@ -104,9 +103,6 @@ impl Engine {
             cx.counters.forged += 1;
             return;
         }
-        if is_link && is_origin(cx.routes, from, id.origin) && !has_flow_control(cx.routes, from) {
-            acknowledge_by_ihave(cx, run);
-        }
 
         if id.origin == cx.me.instance || self.log.seen().contains(id) {
             self.on_duplicate(cx, from, run, is_link);
@@ -158,7 +154,7 @@ impl Engine {
         } else {
             deliver(cx, run);
             self.forward(cx, run, Some(from), &holders);
-            self.on_delivered(cx, run, from);
+            self.on_delivered(cx, run);
         }
     }
 
@@ -169,9 +165,8 @@ impl Engine {
         cx.counters.duplicates += message_count(run) as u64;
         self.repair.on_duplicate(cx, from, run, self.trees.has_own(id.origin));
 
-        // With a supplier, these were in flight when it took over. Only a PRUNE stops an older node.
-        let has_supplier = self.flow.windows().supplier(id.origin).is_some();
-        let is_expected = has_supplier && has_flow_control(cx.routes, from);
+        // With a supplier, these were in flight when it took over.
+        let is_expected = self.flow.windows().supplier(id.origin).is_some();
         if is_link && !is_expected && !self.log.seen().is_history(id) {
             self.trees.on_duplicate(cx, from, &run[0], self.log.cache().first_sender(id));
         }

@@ -11,7 +11,7 @@ use crate::messaging::broadcast::links::{Links, is_draining};
 use crate::messaging::broadcast::repair::send_holdings;
 use crate::messaging::broadcast::trees::send_graft;
 use crate::types::{CloseReason, NodeId};
-use crate::wire::{FEATURE_BROADCAST_SUMMARIES, PlumtreeMessage};
+use crate::wire::PlumtreeMessage;
 
 /// The most former neighbors that stay links because of a backlog.
 const MAX_DRAINING: usize = 8;
@@ -61,7 +61,6 @@ impl Engine {
                     self.log.seen_mut().on_stopped(instance, cx.now);
                 }
                 self.remove_drained_links(cx);
-                self.consumers.on_session_closed(instance.node);
                 self.flow.lanes_mut().remove_closed(cx.routes);
             }
             // The node has left its cluster, and become a new incarnation.
@@ -195,10 +194,9 @@ impl Engine {
         }
     }
 
-    /// Whether a link should outlast its neighborship. A node before 0.1.7 drops its end at once.
+    /// Whether a link should outlast its neighborship.
     fn should_drain(&self, cx: &Env<'_>, node: NodeId) -> bool {
         cx.routes.peer(node).is_some()
-            && cx.routes.has_feature(node, FEATURE_BROADCAST_SUMMARIES)
             && !cx.neighbors.contains(node)
             && (self.flow.has_backlog(cx, &self.log, node)
                 || self.repair.depends_on(cx, self.log.seen(), node))

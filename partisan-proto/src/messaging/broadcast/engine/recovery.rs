@@ -3,9 +3,9 @@
 use super::{Engine, path};
 use crate::interface::Notification;
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::links::{Links, has_flow_control, is_draining};
+use crate::messaging::broadcast::links::{Links, is_draining};
 use crate::messaging::broadcast::log::{Loss, Overflow};
-use crate::messaging::broadcast::repair::{Decision, MIN_PROBE, exchange_holdings, send_holdings};
+use crate::messaging::broadcast::repair::{Decision, MIN_PROBE, send_holdings};
 use crate::messaging::broadcast::run::numbers_in;
 use crate::types::log::debug;
 use crate::types::{HandlerId, Instance, MessageId, NodeId};
@@ -250,10 +250,7 @@ impl Engine {
             Decision::Poll(last) => {
                 for node in self.links.nodes() {
                     let poll = StatusKind::Missing { last };
-                    match has_flow_control(cx.routes, node) {
-                        true => self.flow.send_status(cx, &self.log, node, poll, &[origin]),
-                        false => exchange_holdings(cx, self.log.cache(), node),
-                    }
+                    self.flow.send_status(cx, &self.log, node, poll, &[origin]);
                 }
             }
             Decision::Lost(loss) => {

@@ -32,14 +32,13 @@ impl Engine {
         }
     }
 
-    /// Charges a run that `via` has sent to its origin's credit, if the consumer is full.
-    pub(super) fn on_delivered(&mut self, cx: &mut Env<'_>, run: &Run, via: NodeId) {
+    /// Charges a run that a neighbor has sent to its origin's credit, if the consumer is full.
+    pub(super) fn on_delivered(&mut self, cx: &mut Env<'_>, run: &Run) {
         let window = self.flow.windows().consumer_window(cx.config, self.consumers.count_origins());
         if self.consumers.on_delivered(cx, run, 0, window) {
             let origin = run[0].id.origin;
             let credit = self.consumers.credit(origin, None, window);
             self.flow.windows_mut().set_consumer_credit(cx, origin, credit);
-            self.consumers.pause(cx, run[0].target_handler(), via);
         }
     }
 
@@ -61,7 +60,7 @@ impl Engine {
         let config = &cx.config.broadcast;
         let max_in_flight = self.flow.windows().max_in_flight(cx.config);
         let serial = self.stores.push(cx, message.clone(), max_in_flight);
-        self.on_delivered(cx, core::slice::from_ref(&message), via);
+        self.on_delivered(cx, core::slice::from_ref(&message));
         let deadline = match self.drive_store(cx, message.handler) {
             SubscriberState::Stalled if !config.stall_timeout.is_zero() => cx.now,
             _ => cx.now + config.question_timeout,

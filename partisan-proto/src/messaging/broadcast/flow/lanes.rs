@@ -4,7 +4,6 @@ use alloc::vec::Vec;
 
 use crate::interface::{Room, Routes, Share};
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::links::has_flow_control;
 use crate::types::{CommandError, ConnectionId, HandlerId, MessageId, NodeId};
 use crate::wire::ADDRESS_HANDLER_ID;
 
@@ -69,7 +68,7 @@ impl Lanes {
         let channel = cx.handlers.channel(handler);
         let lane = match routes.membership_connection(node) {
             // Behind the payloads of a busy lane, a lookup would outlast `on_demand.timeout`.
-            Some(connection) if handler == ADDRESS_HANDLER_ID && has_flow_control(routes, node) => {
+            Some(connection) if handler == ADDRESS_HANDLER_ID => {
                 routes.fits(node, frame).map(|()| connection)?
             }
             _ => routes.lane(node, channel, Some(origin.node.as_u64()), frame, |_| 0)?,

@@ -5,7 +5,7 @@ use super::slow_links::Meter;
 use super::windows::{Flow, INITIAL_WINDOW};
 use crate::interface::Routes;
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::links::{has_flow_control, is_origin};
+use crate::messaging::broadcast::links::is_origin;
 use crate::types::ordered::OrderedMap;
 use crate::types::ranges::Ranges;
 use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
@@ -259,18 +259,13 @@ impl Link {
         self.cursors.get(&origin).is_some_and(|cursor| !cursor.unsent.is_empty())
     }
 
-    /// The sequence number up to which the neighbor needs no message of an origin. A neighbor without
-    /// flow control counts as having what its lane has taken.
+    /// The sequence number up to which the neighbor needs no message of an origin.
     pub(super) fn acknowledged(&self, routes: &Routes, origin: Instance) -> u64 {
-        let cursor = self.cursors.get(&origin);
         if is_origin(routes, self.node, origin) {
-            u64::MAX
-        } else if has_flow_control(routes, self.node) {
-            let parked = || self.parked.get(&origin).map_or(0, |parked| parked.received);
-            cursor.map_or_else(parked, |cursor| cursor.received)
-        } else {
-            cursor.and_then(|it| it.unsent.first_from(0)).map_or(u64::MAX, |first| first - 1)
+            return u64::MAX;
         }
+        let parked = || self.parked.get(&origin).map_or(0, |parked| parked.received);
+        self.cursors.get(&origin).map_or_else(parked, |cursor| cursor.received)
     }
 
     /// Whether the neighbor itself waits for a consumer or for another node.

@@ -38,7 +38,7 @@ pub(super) use admission::Admission;
 pub(super) use lanes::Lanes;
 pub(super) use serving::send_not_found;
 pub(super) use shutdown::Shutdown;
-pub(super) use status::{TICK, acknowledge_by_ihave};
+pub(super) use status::TICK;
 pub(super) use windows::{INITIAL_WINDOW, Supplier};
 
 use alloc::vec::Vec;

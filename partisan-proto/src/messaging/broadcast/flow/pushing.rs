@@ -12,7 +12,6 @@ use super::serving::send_not_found;
 
 use crate::messaging::broadcast::control::{is_ephemeral, replayed};
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::links::has_flow_control;
 use crate::messaging::broadcast::log::Log;
 use crate::messaging::broadcast::run::{Run, last_id, message_count};
 use crate::types::ranges::Ranges;
@@ -44,7 +43,7 @@ impl FlowControl {
         if !cx.handlers.is_library(handler)
             && let Some(link) = self.links.get_mut(&node)
         {
-            link.meter.on_pushed(bytes, has_flow_control(cx.routes, node), cx.now);
+            link.meter.on_pushed(bytes, cx.now);
         }
         Ok(bytes)
     }
@@ -76,10 +75,7 @@ impl FlowControl {
         let Some(link) = self.links.get_mut(&node) else { return false };
 
         let cursor = link.cursor(origin, flow);
-        let allowance = match has_flow_control(cx.routes, node) {
-            true => cursor.allowance((first, offset), self.windows.share(cx.config)),
-            false => u64::MAX,
-        };
+        let allowance = cursor.allowance((first, offset), self.windows.share(cx.config));
         // Any credit allows one message, but a longer run is split to fit it.
         let has_credit = allowance >= if first == last { 1 } else { flow.pins.end() - offset };
         let is_needed = last > cursor.received;
@@ -144,9 +140,7 @@ impl FlowControl {
         let is_busy = self.windows.is_busy(origin);
         if let Some(cursor) = self.cursor(node, origin) {
             cursor.is_served |= is_busy;
-            if has_flow_control(cx.routes, node) {
-                cursor.sent.insert_range(first, last);
-            }
+            cursor.sent.insert_range(first, last);
             // A skipped neighbor's acknowledgment may stand still for long.
             if cursor.sent.len() > cx.config.broadcast.max_missing {
                 cursor.sent.pop_first();
@@ -165,12 +159,10 @@ impl FlowControl {
             return self.on_sent(cx, node, origin, (first, last));
         }
 
-        if has_flow_control(cx.routes, node) {
-            let sent = &mut link.cursor(origin, flow).sent_unwatched;
-            sent.insert_range(first, last);
-            if sent.len() > cx.config.broadcast.max_missing {
-                sent.pop_first();
-            }
+        let sent = &mut link.cursor(origin, flow).sent_unwatched;
+        sent.insert_range(first, last);
+        if sent.len() > cx.config.broadcast.max_missing {
+            sent.pop_first();
         }
         link.park(origin, flow);
     }
@@ -187,7 +179,7 @@ impl FlowControl {
 
         origins.rotate_left(origins.partition_point(|it| Some(*it) <= link.last_served));
 
-        let mut served = Vec::new();
+        let mut last_served = link.last_served;
         let mut bytes = 0;
         while bytes < self.lanes.dose()
             && let Some(origin) = origins.pop_front()
@@ -195,18 +187,14 @@ impl FlowControl {
             if let Some(sent) = self.send_next_unsent(cx, log, node, origin) {
                 bytes += sent;
                 origins.push_back(origin);
-                served.push(origin);
+                last_served = Some(origin);
             }
         }
 
         if let Some(link) = self.links.get_mut(&node) {
-            link.last_served = served.last().copied().or(link.last_served);
+            link.last_served = last_served;
             link.next_dose_at = (bytes >= self.lanes.dose()).then_some(cx.now + DOSE_INTERVAL);
             self.next_dose_at = self.next_dose_at.or(link.next_dose_at);
-        }
-        if !has_flow_control(cx.routes, node) {
-            served.dedup();
-            served.into_iter().for_each(|origin| self.release_acknowledged(cx, log, origin));
         }
     }
 
@@ -258,10 +246,8 @@ impl FlowControl {
             return Some(0);
         };
 
-        let allowance = match has_flow_control(cx.routes, node) {
-            true => Some(cursor.allowance(position, share)).filter(|allowance| *allowance > 0)?,
-            false => share,
-        };
+        let allowance =
+            Some(cursor.allowance(position, share)).filter(|allowance| *allowance > 0)?;
         // A neighbor with a small frame limit gets one message at a time, since it may refuse some.
         let max_frame = cx.routes.peer(node)?.max_frame as usize;
         let max_weight =

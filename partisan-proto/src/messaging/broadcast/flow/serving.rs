@@ -2,7 +2,7 @@
 //!
 //! A requested message may take far longer than a round trip, if it is large or behind many others. The node
 //! then sends another IHAVE whose hop count is [`Announcement::IN_TRANSIT`], and the requester keeps waiting instead
-//! of asking another neighbor. Nodes before 0.1.5 treat it as a duplicate IHAVE.
+//! of asking another neighbor.
 //!
 //! The requester may ask no other neighbor for the same backlog. So a GRAFT waits for a lane that is not open yet,
 //! and the backlog stays cached (`debts.rs`).
@@ -17,9 +17,7 @@ use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::log::Log;
 use crate::types::ranges::Ranges;
 use crate::types::{Bounded, CommandError, Instance, MessageId, NodeId};
-use crate::wire::{
-    Announcement, BroadcastMessage, FEATURE_BROADCAST_PROBES, PlumtreeMessage, StatusKind, Wanted,
-};
+use crate::wire::{Announcement, BroadcastMessage, PlumtreeMessage, StatusKind, Wanted};
 
 /// The size from which a requested message is announced as in transit, in bytes.
 const LARGE_PAYLOAD: usize = 32 << 10;
@@ -81,12 +79,10 @@ impl FlowControl {
         in_transit.into_iter().for_each(|id| send_in_transit(cx, from, id));
     }
 
-    /// Whether a requested message of the library is to be sent when its lane opens. A node before 0.1.12
-    /// asks the next neighbor for everything meanwhile, so it would get a copy from each.
+    /// Whether a requested message of the library is to be sent when its lane opens.
     fn must_await_lane(&self, cx: &Env<'_>, log: &Log, node: NodeId, id: MessageId) -> bool {
         let Some((handler, hops, len)) = log.cache().describe(id) else { return false };
         self.lanes.select(cx, node, (id, handler), hops, len) == Err(CommandError::LaneDown(node))
-            && cx.routes.has_feature(node, FEATURE_BROADCAST_PROBES)
     }
 
     fn await_lane(&mut self, cx: &mut Env<'_>, node: NodeId, id: MessageId) {

@@ -12,7 +12,7 @@ use super::link::Link;
 use super::windows::INITIAL_WINDOW;
 use crate::interface::Routes;
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::links::{Links, has_flow_control};
+use crate::messaging::broadcast::links::Links;
 use crate::messaging::broadcast::log::Log;
 use crate::types::ranges::Ranges;
 use crate::types::{Duration, Instance, NodeId};
@@ -255,7 +255,7 @@ impl Handover<'_> {
 
     /// Whether the cache has a message of an origin that no staying neighbor has sent or acknowledged.
     fn may_hold_last_copy(&self, origin: Instance) -> bool {
-        let acknowledging = self.staying().filter(|link| has_flow_control(self.routes, link.node));
+        let acknowledging = self.staying().filter(|link| self.routes.has_session(link.node));
         let acknowledged = acknowledging.map(|link| link.acknowledged(self.routes, origin)).max();
         let runs = self.log.cache().runs_newest_first(origin);
         runs.take_while(|(last, _)| Some(*last) > acknowledged)
@@ -288,10 +288,7 @@ impl Handover<'_> {
             }
             Lacking { node: link.node, origin, numbers }
         };
-        self.staying()
-            .filter(|link| has_flow_control(self.routes, link.node))
-            .map(lacking)
-            .collect()
+        self.staying().filter(|link| self.routes.has_session(link.node)).map(lacking).collect()
     }
 
     /// Whether the tree may be broken for this node's last messages: a neighbor is about to stop, has

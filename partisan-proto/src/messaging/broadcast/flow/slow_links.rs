@@ -23,7 +23,6 @@ use super::status::TICK;
 use crate::config::BroadcastConfig;
 use crate::interface::Notification;
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::links::has_flow_control;
 use crate::messaging::broadcast::log::Log;
 use crate::types::log::debug;
 use crate::types::ordered::OrderedSet;
@@ -96,17 +95,11 @@ fn bytes_in(span: Duration, rate: u64) -> u64 {
 }
 
 impl Meter {
-    /// Counts pushed bytes. Without acknowledgments, what the lane has taken counts as received.
-    pub(super) const fn on_pushed(&mut self, bytes: u64, has_flow_control: bool, now: Instant) {
-        if has_flow_control {
-            if self.in_flight == 0 {
-                self.arrived_at = now;
-            }
-            self.in_flight += bytes;
-        } else {
-            self.deficit = self.deficit.saturating_sub(bytes);
-            self.recovery.1 += bytes;
+    pub(super) const fn on_pushed(&mut self, bytes: u64, now: Instant) {
+        if self.in_flight == 0 {
+            self.arrived_at = now;
         }
+        self.in_flight += bytes;
     }
 
     pub(super) fn on_status(&mut self, status: &FlowStatus, now: Instant) {
@@ -335,7 +328,6 @@ impl FlowControl {
         // Below the poll threshold, a missing acknowledgment may only mean that no report was due.
         let min_weight =
             self.windows.poll_threshold(cx.config).max(self.windows.share(cx.config) / 4);
-        let is_acknowledging = has_flow_control(cx.routes, link.node);
         let mut origins = Vec::new();
         for (origin, flow) in &self.windows.all {
             let offset = link.cursors.get(origin).map(|cursor| cursor.offset);
@@ -345,8 +337,7 @@ impl FlowControl {
             // A quiet origin's window may be smaller than `min_weight`, and the sender waits once it is full.
             let fills_window =
                 weight.min(flow.pins.weight()) >= self.windows.window(cx.config, *origin);
-            let lacks_much = is_acknowledging
-                && (weight >= min_weight || fills_window)
+            let lacks_much = (weight >= min_weight || fills_window)
                 && link.acknowledged(cx.routes, *origin) < log.received(*origin);
             if lacks_much || link.has_unsent(*origin) {
                 origins.push(*origin);
@@ -431,7 +422,7 @@ mod tests {
     #[test]
     fn starved_history_passes_a_long_queue_by_what_has_recently_arrived() {
         let mut meter = Meter::default();
-        meter.on_pushed(4 * MIN_PIPELINE, true, Instant::ZERO);
+        meter.on_pushed(4 * MIN_PIPELINE, Instant::ZERO);
         meter.on_status(&reply(1_000, 1_000), Instant::ZERO);
         assert!(!meter.has_capacity_for_history(Instant::ZERO));
 

@@ -10,20 +10,17 @@ use alloc::vec::Vec;
 use super::FlowControl;
 use super::link::Link;
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::links::{has_flow_control, is_origin};
+use crate::messaging::broadcast::links::is_origin;
 use crate::messaging::broadcast::log::Log;
-use crate::messaging::broadcast::run::{Run, last_id};
 use crate::types::ranges::Ranges;
 use crate::types::{Bounded, Duration, Instance, MessageId, NodeId};
 use crate::wire::{
-    Announcement, BroadcastMessage, ControlMessage, FEATURE_BROADCAST_SUMMARIES, FlowStatus,
-    MAX_STATUS_ORIGINS, MAX_STATUS_RANGES, PlumtreeMessage, Progress, RangeList, StatusKind,
+    ControlMessage, FlowStatus, MAX_STATUS_ORIGINS, MAX_STATUS_RANGES, Progress, RangeList,
+    StatusKind,
 };
 
 /// How often a node under load polls and judges its neighbors.
 pub(crate) const TICK: Duration = Duration::from_millis(250);
-/// An origin before 0.1.6 expects an IHAVE for each of its sequence numbers that is a multiple of this.
-const ACK_EVERY: u64 = 512;
 
 /// What a node holds of one origin, as far as it decides about polls.
 struct Held {
@@ -104,7 +101,7 @@ impl FlowControl {
     }
 
     fn send_progress(&self, cx: &mut Env<'_>, node: NodeId, kind: StatusKind, all: &[Progress]) {
-        let Some(link) = self.links.get(&node).filter(|_| has_flow_control(cx.routes, node)) else {
+        let Some(link) = self.links.get(&node) else {
             return;
         };
         let for_link = |progress: &Progress| {
@@ -133,8 +130,7 @@ impl FlowControl {
 
     /// Tells a new link how far the applications' broadcasts have come.
     pub(crate) fn send_initial_status(&self, cx: &mut Env<'_>, log: &Log, node: NodeId) {
-        let (origins, summary) =
-            log.introduce(cx.routes.has_feature(node, FEATURE_BROADCAST_SUMMARIES));
+        let (origins, summary) = log.introduce();
         self.send_status(cx, log, node, StatusKind::Update, &origins);
         if let Some(summary) = summary {
             self.send_status(cx, log, node, summary, &[cx.me.instance]);
@@ -290,25 +286,12 @@ impl FlowControl {
             polled.truncate(MAX_STATUS_ORIGINS);
 
             is_needed |= !polled.is_empty() || link.meter.is_skipped;
-            if has_flow_control(cx.routes, node)
-                && let Some(link) = self.links.get_mut(&node)
+            if let Some(link) = self.links.get_mut(&node)
                 && let Some(kind) = link.meter.begin_poll(!polled.is_empty(), cx.now)
             {
                 self.send_status(cx, log, node, kind, &polled);
             }
         }
         is_needed
-    }
-}
-
-/// Acknowledges a run to an origin before 0.1.6, which otherwise limits itself to 100,000 messages
-/// per second.
-pub(crate) fn acknowledge_by_ihave(cx: &mut Env<'_>, run: &Run) {
-    let BroadcastMessage { id: first, hops, own, .. } = *run[0];
-    let sequence = last_id(run).sequence / ACK_EVERY * ACK_EVERY;
-    if sequence >= first.sequence {
-        let id = MessageId { sequence, ..first };
-        let list = Bounded::from_first([Announcement { id, hops, own, subject: None }]);
-        cx.send_plumtree(id.origin.node, PlumtreeMessage::IHave(list));
     }
 }

@@ -5,7 +5,6 @@ use alloc::boxed::Box;
 use crate::config::{CacheConfig, Config};
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::gauge::Gauge;
-use crate::messaging::broadcast::links::has_flow_control;
 use crate::messaging::broadcast::log::{Arrival, Cache, Pins};
 use crate::messaging::broadcast::run::Run;
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -161,12 +160,7 @@ impl Windows {
         }
 
         // A neighbor that ignores credit must not make this node hold more and more.
-        // One that has shut down has no route any more, but its last messages still arrive.
-        let is_bounded = |via| has_flow_control(cx.routes, via) || cx.routes.peer(via).is_none();
-        let max_pinned = match via.is_none_or(is_bounded) {
-            true => max_pinned(config),
-            false => self.share(cx.config),
-        };
+        let max_pinned = max_pinned(config);
         let window = self.share(cx.config);
         let flow = self.open(cache, origin, cx.now);
         let is_pinned = run[0].id.sequence > flow.pins.released()

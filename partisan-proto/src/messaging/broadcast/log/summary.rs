@@ -25,10 +25,10 @@ const AGE_MARGIN: Duration = Duration::from_secs(30);
 impl Log {
     /// The origins whose progress a new link gets at once, and a summary of the others, if that is worth a
     /// round trip.
-    pub(crate) fn introduce(&self, can_summarize: bool) -> (Vec<Instance>, Option<StatusKind>) {
+    pub(crate) fn introduce(&self) -> (Vec<Instance>, Option<StatusKind>) {
         let all = self.origins();
         let (former, cached): (Vec<_>, _) = all.iter().partition(|origin| self.is_former(**origin));
-        if can_summarize && former.len() > SUMMARY_BUCKETS {
+        if former.len() > SUMMARY_BUCKETS {
             return (cached, Some(StatusKind::Summary(self.digests(&former))));
         }
         (all, None)

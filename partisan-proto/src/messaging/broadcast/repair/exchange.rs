@@ -251,7 +251,7 @@ pub(crate) fn send_holdings(cx: &mut Env<'_>, cache: &Cache, node: NodeId) {
 }
 
 /// Sends a neighbor the ranges of cached messages, and asks it to reply with its own.
-pub(crate) fn exchange_holdings(cx: &mut Env<'_>, cache: &Cache, node: NodeId) {
+fn exchange_holdings(cx: &mut Env<'_>, cache: &Cache, node: NodeId) {
     let wants_reply = true;
     send_cached_ranges(cx, cache, node, wants_reply);
 }

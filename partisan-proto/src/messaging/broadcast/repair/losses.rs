@@ -12,7 +12,6 @@
 
 use super::{Decision, Repair};
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::links::has_flow_control;
 use crate::messaging::broadcast::log::Seen;
 use crate::types::{Duration, Instance, MessageId, NodeId};
 use crate::wire::Progress;
@@ -93,8 +92,7 @@ impl Repair {
         let is_running =
             |it: &Instance| cx.routes.peer(it.node).is_some_and(|peer| peer.instance == *it);
         let source = source.filter(is_running).map(|it| it.node);
-        let source =
-            source.filter(|it| self.sources.contains_key(it) && has_flow_control(cx.routes, *it));
+        let source = source.filter(|it| self.sources.contains_key(it));
         let last_lost = match cx.now >= since + LOSS_DELAY {
             true => source.map_or(expected, passed_by),
             false => self.sources.keys().copied().map(passed_by).min().unwrap_or_default(),

@@ -20,7 +20,7 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
-pub(super) use exchange::{Exchanges, exchange_holdings, send_holdings};
+pub(super) use exchange::{Exchanges, send_holdings};
 pub(super) use probes::MIN_PROBE;
 pub(super) use requests::Expected;
 

@@ -10,7 +10,6 @@ use super::missing::{Offer, Staleness};
 use super::requests::MAX_NAMED;
 use super::{Path, Repair};
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::links::has_flow_control;
 use crate::messaging::broadcast::log::Seen;
 use crate::types::ranges::Ranges;
 use crate::types::{Instance, MessageId, NodeId};
@@ -36,10 +35,10 @@ impl Repair {
 
         // Only a subject shows that the message is the application's. The neighbor has the earlier
         // ones or expects them, so this node relies on it for them even if the offer times out. A node
-        // without flow control answers no polls, so nobody can rely on it.
+        // whose session has ended answers no polls, so nobody can rely on it.
         let is_reliable = subject.as_ref().is_some_and(|it| !cx.handlers.is_library(it.handler))
             && seen.traffic(id.origin).is_some()
-            && has_flow_control(cx.routes, from);
+            && cx.routes.has_session(from);
         if let Some(origin) = seen.hear_of(id, cx.now, config)
             && is_reliable
         {

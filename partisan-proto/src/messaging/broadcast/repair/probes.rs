@@ -5,8 +5,7 @@
 //! message, the others are asked in turn for the start of the backlog only. One that sends this probe
 //! clearly faster than the debtors send their replies is asked for the rest, one round trip later than
 //! without a probe. A dead debtor sends nothing, so any answer beats it. Once nobody owes the backlog, a
-//! probed neighbor is asked for the rest at once. Nodes before 0.1.12 get no probes, because their caches
-//! could expire before that request. They owe nothing either, because they drop requests while a lane is opening.
+//! probed neighbor is asked for the rest at once.
 //!
 //! Replies count for all origins together, because one origin's backlog waits behind the others'. A
 //! supplier owes nothing, because it drops its queue when it is replaced. But a backlog that arrives makes
@@ -22,7 +21,6 @@ use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::run::{Run, last_id};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
-use crate::wire::FEATURE_BROADCAST_PROBES;
 
 /// A neighbor's first probe is for one in this many messages, so that even a dozen neighbors send less than
 /// one more copy. Later ones are as short as possible, because their number grows with the transfer's time.
@@ -264,8 +262,7 @@ impl Gap {
             offer.was_probed = true;
             return offer.start_probe(cx.now, wanted, replies);
         }
-        let can_owe = cx.routes.has_feature(node, FEATURE_BROADCAST_PROBES);
-        offer.requested = wanted.last().copied().filter(|_| can_owe).unwrap_or_default();
+        offer.requested = wanted.last().copied().unwrap_or_default();
         offer.probe = Probe::Untried;
         // Once the probe's last message has arrived, the missing ones before it are not on their way.
         if wanted.contains(&probed) {

@@ -21,15 +21,12 @@ use super::missing::{Offer, Request, Wait};
 use super::{Decision, Path, Repair};
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::flow::Supplier;
-use crate::messaging::broadcast::links::has_flow_control;
 use crate::messaging::broadcast::log::Seen;
 use crate::messaging::broadcast::run::{Run, last_id};
 use crate::types::planted::Bug;
 use crate::types::ranges::Ranges;
 use crate::types::{Bounded, Duration, Instance, Instant, MessageId, NodeId};
-use crate::wire::{
-    FEATURE_BROADCAST_PROBES, Graft, MAX_ANNOUNCED, PlumtreeMessage, TreeId, Wanted,
-};
+use crate::wire::{Graft, MAX_ANNOUNCED, PlumtreeMessage, TreeId, Wanted};
 
 /// The minimum timeout for the reply to a GRAFT.
 const MIN_WAIT: Duration = Duration::from_millis(20);
@@ -467,7 +464,7 @@ impl Repair {
         extent: Extent,
     ) -> Option<Decision> {
         let gap = self.missing.get(path.origin)?;
-        if !gap.is_owed(first) || !cx.routes.has_feature(node, FEATURE_BROADCAST_PROBES) {
+        if !gap.is_owed(first) {
             return self.request(cx, seen, path, node, extent);
         }
 
@@ -536,10 +533,7 @@ impl Repair {
             return Some(Decision::Unanswered(count));
         }
 
-        // The neighbor will push only what comes next, so the later offers would wait for another timeout. But
-        // an older one does not say whether the origin is busy, and much may be in flight on the tree.
-        let is_current = has_flow_control(cx.routes, node);
-        let is_busy = is_current && (offer.is_busy || path.is_busy);
+        let is_busy = offer.is_busy || path.is_busy;
         // The probe of a busy origin changes neither its tree nor its supplier.
         let route = offer.route.filter(|_| !is_busy);
         let is_supply = match extent {
@@ -547,10 +541,9 @@ impl Repair {
             Extent::Rest => is_busy && offer.is_busy,
             Extent::Start | Extent::All => is_busy,
         };
-        let limit = if is_current { u64::MAX } else { wait.last.max(offer.numbers.first_from(0)?) };
+        // The neighbor will push only what comes next, so the later offers would wait for another timeout.
         let arrived = seen.numbers(origin);
-        let wanted =
-            offer.numbers.iter().flat_map(|(first, last)| arrived.missing(first, last.min(limit)));
+        let wanted = offer.numbers.iter().flat_map(|(first, last)| arrived.missing(first, last));
         let max_named =
             if is_supply || extent == Extent::Start { MAX_ANNOUNCED } else { MAX_NAMED };
         let mut named: Vec<u64> = wanted.take(max_named.min(quota)).collect();

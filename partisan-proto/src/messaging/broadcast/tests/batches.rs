@@ -12,8 +12,8 @@ use crate::interface::PeerRoutes;
 use crate::services::groups::GROUP_HANDLER;
 use crate::types::{Bounded, Duration, HandlerId};
 use crate::wire::{
-    Announcement, BatchBuilder, BroadcastMessage, FEATURE_BROADCAST_BATCHES,
-    FEATURE_BROADCAST_FLOW, FEATURE_FLOW, Frame, MIN_FRAME_LIMIT, PlumtreeMessage,
+    Announcement, BASELINE_FEATURES, BatchBuilder, BroadcastMessage, FEATURE_BROADCAST_BATCHES,
+    Frame, MIN_FRAME_LIMIT, PlumtreeMessage,
 };
 
 const LARGE_FRAME: u32 = 1 << 20;
@@ -22,7 +22,7 @@ const LARGE_FRAME: u32 = 1 << 20;
 fn announce(net: &mut Net, node: usize, has_batches: bool, max_frame: u32) {
     let id = net.id(node);
     let batches = if has_batches { FEATURE_BROADCAST_BATCHES } else { 0 };
-    let features = FEATURE_FLOW | FEATURE_BROADCAST_FLOW | batches;
+    let features = BASELINE_FEATURES | batches;
     net.nodes[node].routes.has_broadcast_batches = has_batches;
     for other in &mut net.nodes {
         if let Some(routes) = other.routes.peer(id).cloned() {

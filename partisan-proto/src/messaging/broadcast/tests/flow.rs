@@ -290,28 +290,6 @@ fn a_node_behind_a_stalled_one_gets_everything_by_another_path() {
 }
 
 #[test]
-fn an_older_neighbor_is_paced_by_its_lane_and_asked_to_pause() {
-    let mut net = cluster(&LINE, |_| {});
-    net.make_old(2);
-
-    net.congest(1, 2, true);
-    let ids = send_for(&mut net, 0, usize::MAX, SECOND);
-    assert!(ids.len() < 3 * ACCEPTED);
-    net.congest(1, 2, false);
-    assert_nothing_is_lost(&mut net, &ids);
-
-    let is_paused = |net: &Net| net.nodes[2].routes.is_handler_held(net.id(3), handler("default"));
-    set_subscriber(&mut net, 3, SubscriberState::Full);
-    send_for(&mut net, 0, 1, SECOND);
-    net.advance(SECOND);
-    assert!(is_paused(&net));
-
-    set_subscriber(&mut net, 3, SubscriberState::Ready);
-    net.advance(SECOND);
-    assert!(!is_paused(&net));
-}
-
-#[test]
 fn a_neighbor_that_ignores_its_credit_gets_a_bounded_window() {
     let mut net = cluster(&LINE, |_| {});
     net.congest(1, 2, true);

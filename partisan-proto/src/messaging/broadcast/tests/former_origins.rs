@@ -3,7 +3,7 @@
 use super::flow::SECOND;
 use super::net::Net;
 use crate::config::{Config, ManagerConfig};
-use crate::wire::{FEATURE_BROADCAST_FLOW, FlowStatus, Frame, StatusKind};
+use crate::wire::{FlowStatus, Frame, StatusKind};
 
 const SENDERS: usize = 30;
 const ABSENT: usize = 2;
@@ -65,12 +65,4 @@ fn a_client_gets_only_those_that_stopped_after_it_had_joined() {
 
     count_listed(&mut net, 0, ABSENT);
     assert_eq!((missed(&net, NEW), missed(&net, ABSENT)), (0, SENDERS));
-}
-
-#[test]
-fn a_returning_node_without_summaries_is_told_of_its_losses() {
-    let mut net = aged_cluster();
-    net.connect_with(0, ABSENT, FEATURE_BROADCAST_FLOW);
-    net.advance(10 * SECOND);
-    assert_eq!(missed(&net, ABSENT), SENDERS);
 }

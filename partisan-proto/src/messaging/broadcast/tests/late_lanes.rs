@@ -8,13 +8,12 @@ use crate::config::BroadcastConfig;
 use crate::interface::declaration;
 use crate::messaging::broadcast::flow::TICK;
 use crate::types::{Duration, HandlerId, MessageId};
-use crate::wire::FEATURE_FLOW;
 
 const HOLDER: usize = 0;
 const JOINER: usize = 1;
 
 /// The holder has just got the joiner's only request, and has no lane to it.
-fn requested(is_joiner_old: bool) -> (Net, Vec<MessageId>) {
+fn requested() -> (Net, Vec<MessageId>) {
     let mut net = Net::new(3);
     net.connect(HOLDER, 2);
     let handler = HandlerId::of_library(declaration::handlers().next().unwrap());
@@ -23,9 +22,6 @@ fn requested(is_joiner_old: bool) -> (Net, Vec<MessageId>) {
 
     net.laneless.insert((HOLDER, JOINER));
     net.connect(HOLDER, JOINER);
-    if is_joiner_old {
-        net.set_features(HOLDER, JOINER, FEATURE_FLOW);
-    }
     let has_request = (0..1_000).any(|_| {
         net.advance(ms(1));
         net.peers[HOLDER].broadcasts.counters().held_back > 0
@@ -44,7 +40,7 @@ fn count_after_opening(mut net: Net, ids: &[MessageId]) -> usize {
 
 #[test]
 fn a_request_is_served_when_the_lane_opens() {
-    let (mut net, ids) = requested(false);
+    let (mut net, ids) = requested();
     net.advance(Duration::from_secs(1));
     assert_eq!(count_after_opening(net, &ids), ids.len());
 }
@@ -52,7 +48,7 @@ fn a_request_is_served_when_the_lane_opens() {
 /// The lanes of a session on demand become usable without an event.
 #[test]
 fn a_waiting_request_is_retried_at_each_tick() {
-    let (mut net, ids) = requested(false);
+    let (mut net, ids) = requested();
     net.advance(Duration::from_secs(1));
     net.open_lane(HOLDER, JOINER);
     net.advance(TICK + net.delay);
@@ -61,13 +57,7 @@ fn a_waiting_request_is_retried_at_each_tick() {
 
 #[test]
 fn a_request_waits_no_longer_than_the_longest_timeout() {
-    let (mut net, ids) = requested(false);
+    let (mut net, ids) = requested();
     net.advance(BroadcastConfig::default().max_graft_timeout + ms(1));
-    assert_eq!(count_after_opening(net, &ids), 0);
-}
-
-#[test]
-fn the_request_of_an_earlier_release_does_not_wait() {
-    let (net, ids) = requested(true);
     assert_eq!(count_after_opening(net, &ids), 0);
 }

@@ -10,8 +10,7 @@ use crate::config::Config;
 use crate::interface::Environment;
 use crate::interface::testing::{Due, InFlight, Network, lane};
 use crate::interface::{
-    Action, Broadcast, Change, Context, Notification, PeerRoutes, Question, QuestionId, Response,
-    Room, Timer,
+    Action, Broadcast, Change, Context, Notification, Question, QuestionId, Response, Room, Timer,
 };
 use crate::membership::testing::{me, spec_at};
 use crate::messaging::broadcast::engine::Engine;
@@ -21,15 +20,10 @@ use crate::types::{
     CommandError, Duration, HandlerId, HandlerName, Incarnation, Instance, Instant, MessageId,
     NodeId,
 };
-use crate::wire::{
-    BroadcastMessage, ControlMessage, FEATURE_BROADCAST_FLOW, FEATURE_BROADCAST_PROBES,
-    FEATURE_BROADCAST_SUMMARIES, FEATURE_FLOW, FlowMessage, Frame, PlumtreeMessage,
-};
+use crate::wire::{BroadcastMessage, ControlMessage, FlowMessage, Frame, PlumtreeMessage};
 
 /// A test fails if advancing the clock takes this many steps, which indicates a livelock.
 const MAX_STEPS: usize = 2_000_000;
-const FEATURES: u64 =
-    FEATURE_FLOW | FEATURE_BROADCAST_FLOW | FEATURE_BROADCAST_SUMMARIES | FEATURE_BROADCAST_PROBES;
 
 pub(super) fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
@@ -210,7 +204,6 @@ impl Net {
                 true => self.close_lane(from, to),
                 false => self.open_lane(from, to),
             }
-            self.set_features(from, to, FEATURES);
         }
     }
 
@@ -218,25 +211,8 @@ impl Net {
     pub(super) fn open_lanes(&mut self) {
         for (from, to) in core::mem::take(&mut self.laneless) {
             self.open_lane(from, to);
-            self.set_features(from, to, FEATURES);
             let opened = Change::LaneOpened { node: self.id(to) };
             self.run(from, |broadcasts, cx| broadcasts.on_change(cx, &opened));
-        }
-    }
-
-    /// Sets the features that `from` believes `to` to have, if they have a session.
-    pub(super) fn set_features(&mut self, from: usize, to: usize, features: u64) {
-        let id = self.id(to);
-        if let Some(routes) = self.nodes[from].routes.peer(id).cloned() {
-            self.nodes[from].routes.up(PeerRoutes::clone(&routes), features);
-        }
-    }
-
-    /// Makes a node's current sessions those of a release without flow control for broadcasts.
-    pub(super) fn make_old(&mut self, node: usize) {
-        for other in self.all() {
-            self.set_features(node, other, FEATURE_FLOW);
-            self.set_features(other, node, FEATURE_FLOW);
         }
     }
 
@@ -249,14 +225,8 @@ impl Net {
 
     /// Makes two nodes neighbors.
     pub(super) fn connect(&mut self, a: usize, b: usize) {
-        self.connect_with(a, b, FEATURES);
-    }
-
-    pub(super) fn connect_with(&mut self, a: usize, b: usize, features: u64) {
         assert!(!self.is_linked(a, b), "{a} and {b} are neighbors already");
         self.route(a, b);
-        self.set_features(a, b, features);
-        self.set_features(b, a, features);
         for (one, other) in [(a, b), (b, a)] {
             let instance = self.instance(other);
             self.run(one, |_, cx| cx.neighbor_up(instance));
@@ -364,9 +334,7 @@ impl Net {
                 self.nodes[to].routes.resume(from.node, receiver);
                 self.run(to, |broadcasts, cx| broadcasts.on_drained(cx, from.node));
             }
-            Frame::Control(status)
-                if Broadcasts::is_status(&self.nodes[to].routes, from.node, &status) =>
-            {
+            Frame::Control(status) if Broadcasts::is_status(&status) => {
                 self.run(to, |broadcasts, cx| broadcasts.receive_status(cx, from.node, status));
             }
             other => panic!("{other:?}"),

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::net::{Net, ms, plumtree};
 use crate::messaging::broadcast::repair::MIN_PROBE;
 use crate::types::{Duration, MessageId};
-use crate::wire::{FEATURE_FLOW, Frame, PlumtreeMessage};
+use crate::wire::{Frame, PlumtreeMessage};
 
 const COUNT: usize = 96;
 /// The length of a probe of the whole backlog.
@@ -22,18 +22,13 @@ struct Scene {
 }
 
 impl Scene {
-    fn new(old_nodes: &[usize]) -> Self {
+    fn new() -> Self {
         let mut net = Net::new(5);
         HOLDERS.iter().for_each(|holder| net.connect(0, *holder));
         let ids = Vec::from_iter((0..COUNT).map(|_| net.broadcast(0)));
         net.advance(Duration::from_secs(20));
 
-        for holder in HOLDERS {
-            match old_nodes.contains(&holder) {
-                true => net.connect_with(JOINER, holder, FEATURE_FLOW),
-                false => net.connect(JOINER, holder),
-            }
-        }
+        HOLDERS.iter().for_each(|holder| net.connect(JOINER, *holder));
         let mut scene = Self { net, ids, first: 0 };
         scene.net.filter = Box::new(|_, _, frame| !matches!(frame, Frame::Broadcast(_)));
         let (first, count) = scene.next_request();
@@ -67,7 +62,7 @@ impl Scene {
 
 #[test]
 fn a_neighbor_that_answers_a_probe_replaces_a_dead_one() {
-    let mut scene = Scene::new(&[]);
+    let mut scene = Scene::new();
     let (second, count) = scene.next_request();
     assert!(second != scene.first && count == PROBE, "{count} from {second}");
 
@@ -79,23 +74,8 @@ fn a_neighbor_that_answers_a_probe_replaces_a_dead_one() {
 }
 
 #[test]
-fn a_neighbor_of_an_earlier_release_is_asked_for_everything() {
-    let mut scene = Scene::new(&HOLDERS);
-    let (second, count) = scene.next_request();
-    assert!(second != scene.first && count == COUNT, "{count} from {second}");
-}
-
-/// It may have dropped the request, because its lane was not open.
-#[test]
-fn a_neighbor_of_an_earlier_release_is_replaced_without_a_probe() {
-    let first = Scene::new(&[]).first;
-    let mut scene = Scene::new(&[first]);
-    assert_eq!((scene.first, scene.next_request().1), (first, COUNT));
-}
-
-#[test]
 fn a_probed_neighbor_is_asked_for_the_rest_when_the_debtor_disconnects() {
-    let mut scene = Scene::new(&[]);
+    let mut scene = Scene::new();
     let (second, _) = scene.next_request();
     let probed_at = scene.net.now;
     scene.net.disconnect(JOINER, scene.first);
@@ -106,7 +86,7 @@ fn a_probed_neighbor_is_asked_for_the_rest_when_the_debtor_disconnects() {
 
 #[test]
 fn silent_neighbors_get_only_probes_until_one_answers() {
-    let mut scene = Scene::new(&[]);
+    let mut scene = Scene::new();
     scene.net.filter = Box::new(|_, _, frame| !matches!(frame, Frame::Broadcast(_)));
     let counts = [(); 2 * HOLDERS.len()].map(|()| scene.next_request().1);
     assert_eq!(counts, [PROBE, PROBE, MIN_PROBE, 1, 1, 1]);
@@ -118,7 +98,7 @@ fn silent_neighbors_get_only_probes_until_one_answers() {
 
 #[test]
 fn a_neighbor_that_disconnects_is_replaced_without_a_probe() {
-    let mut scene = Scene::new(&[]);
+    let mut scene = Scene::new();
     scene.net.disconnect(JOINER, scene.first);
     assert_eq!(scene.next_request().1, COUNT);
 }

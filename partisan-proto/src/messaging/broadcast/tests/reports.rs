@@ -10,7 +10,7 @@ use crate::interface::Notification;
 use crate::messaging::broadcast::control;
 use crate::services::groups::GROUP_HANDLER;
 use crate::types::HandlerId;
-use crate::wire::{FEATURE_BROADCAST_FLOW, FEATURE_DIRECT_NEWS, FEATURE_FLOW, Frame};
+use crate::wire::Frame;
 
 /// How many losses a node has reported in all, and to the subscribers of each handler.
 fn reported(net: &Net, node: usize) -> (usize, Vec<(HandlerId, usize)>) {
@@ -85,7 +85,6 @@ fn a_message_before_a_burst_is_not_reported_while_it_is_in_flight() {
         let mut net = cluster(&LINE[..2], |_| {});
         if is_direct {
             net.nodes[1].config.manager = ManagerConfig::default();
-            net.set_features(1, 2, FEATURE_FLOW | FEATURE_BROADCAST_FLOW | FEATURE_DIRECT_NEWS);
         }
         net.broadcast(1);
         net.advance(ms(100));

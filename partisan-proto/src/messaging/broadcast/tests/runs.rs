@@ -141,22 +141,6 @@ fn no_burst_is_offered_while_a_broadcast_would_be_refused() {
     assert!(matches!(pace(&net), Pace::Wait { .. }));
 }
 
-#[test]
-fn an_older_origin_gets_its_acknowledgments_as_ihaves() {
-    let mut net = triangle();
-    net.make_old(0);
-
-    send_fast(&mut net, 1_024);
-    net.advance(ms(20));
-
-    let to_origin = plumtree(&net.log).into_iter().filter(|(from, to, _)| (*from, *to) == (1, 0));
-    let mut acknowledged = to_origin.filter_map(|(_, _, message)| match message {
-        PlumtreeMessage::IHave(list) => Some(list[0].id.sequence),
-        _ => None,
-    });
-    assert_eq!(acknowledged.next_back(), Some(1_024));
-}
-
 /// Generates the next message as (origin, offset from the previous sequence number, hops).
 fn step() -> impl Strategy<Value = (u64, i64, u8)> {
     prop_oneof![8 => Just((7, 1, 1)), 1 => (7..9_u64, -3..4_i64, 1..3_u8)]

@@ -5,7 +5,7 @@
 //!
 //! A long run (consecutive messages of one origin) is sent as an IHAVE for its last message,
 //! followed by a [`Holdings`] with the whole range, so its cost does not depend on its length.
-//! Nodes of all versions understand both messages, and request what they are missing.
+//! The neighbor then requests what it is missing.
 
 use alloc::vec::Vec;
 
