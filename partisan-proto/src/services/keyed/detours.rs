@@ -7,8 +7,7 @@
 //! host's presence, so both ends of a dead link keep agreeing with all other nodes on the owner of
 //! each shard. A node that only calls needs no detour, so its probe is not repeated.
 //!
-//! No call takes a detour to a dead host, because that host answers no probe. Routers before 0.1.6
-//! refuse to probe, so they never become relays.
+//! No call takes a detour to a dead host, because that host answers no probe.
 
 use alloc::vec::Vec;
 use core::mem;

@@ -86,11 +86,8 @@ pub enum KeyedError {
     /// The call timed out while the server was finishing its work, before a stop or a move.
     #[error("the server was still finishing its work before it stops; try again, or wait longer")]
     Stopping,
-    /// The reply does not serialize. A host of 0.1.2 gives the same answer if it cannot decode the request.
-    #[error(
-        "the reply is nested too deeply or does not serialize, or a host of 0.1.2 cannot decode the \
-         request"
-    )]
+    /// The reply does not serialize.
+    #[error("the reply is nested too deeply or does not serialize")]
     Serialization,
     /// The host has another version of a typed interface, and has refused the call. The text names the
     /// method or the argument.
@@ -100,9 +97,6 @@ pub enum KeyedError {
 
 impl KeyedError {
     /// Whether the server may have carried out the request. If not, it never will.
-    ///
-    /// This holds for calls through the local router. A remote router of 0.1.2 also returns
-    /// `Failed(NotUnderstood)` when the request ran but its reply did not serialize.
     #[must_use]
     pub const fn may_have_run(&self) -> bool {
         match self {

@@ -4,7 +4,7 @@
 //! router broadcasts its own changes. One host broadcasts the whole list every ten seconds, and when
 //! a new router asks. The hosts stagger their timers, and a list resets the timers of all others.
 //!
-//! The [`Directory`] decides which routers are alive. It lacks routers of 0.1.3, and those whose node
+//! The [`Directory`] decides which routers are alive. It lacks those whose node
 //! runs no group server. Such a router is declared dead by any other that cannot reach it, and
 //! refutes that with a higher version if it is alive.
 

@@ -2,7 +2,7 @@
 //!
 //! A *nested* request is one that a handler of a keyed server makes. A shard that refuses other requests before a
 //! move still serves nested ones. Otherwise it could deadlock, because the move may be waiting for the calling
-//! handler, directly or through another shard. Routers forward the mark only to nodes since 0.1.3.
+//! handler, directly or through another shard.
 
 use bytes::Bytes;
 

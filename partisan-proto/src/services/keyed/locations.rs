@@ -43,8 +43,6 @@ pub struct Locations {
 #[derive(Debug)]
 struct Location {
     server: ProcessId,
-    /// See [`Locations::takes_nested`].
-    takes_nested: bool,
     handle: Option<Arc<dyn Any + Send + Sync>>,
 }
 
@@ -97,9 +95,8 @@ impl Locations {
         is_in_server: bool,
         create: impl FnOnce(ProcessId) -> H,
     ) -> Option<(DirectCall, Arc<H>)> {
-        let is_nested = is_in_server && self.takes_nested(key);
         let (server, handle) = self.handle(key, create)?;
-        Some((DirectCall { server, is_nested, began: now, timeout }, handle))
+        Some((DirectCall { server, is_nested: is_in_server, began: now, timeout }, handle))
     }
 
     /// Handles the failure of a direct call. `Ok` means that it has not run, and holds the timeout with which
@@ -129,14 +126,6 @@ impl Locations {
         let Location { server, handle, .. } = self.servers.get_mut(key)?;
         let handle = handle.get_or_insert_with(|| Arc::new(create(*server)));
         Some((*server, Arc::clone(handle).downcast().ok()?))
-    }
-
-    /// Whether the server of a key understands `nested_request`. If so, mark each direct
-    /// call from a keyed server's handler with it. An unmarked call could wait for the concurrency slot that its
-    /// own caller occupies.
-    #[must_use]
-    pub fn takes_nested(&self, key: &str) -> bool {
-        self.servers.get(key).is_some_and(|location| location.takes_nested)
     }
 
     /// Handles a failed call to a cached server. `Ok` means that the request did not run, so the driver should
@@ -185,12 +174,12 @@ impl Locations {
         self.servers.get(key).map(|location| location.server)
     }
 
-    pub(super) fn insert(&mut self, key: &str, server: ProcessId, takes_nested: bool) {
+    pub(super) fn insert(&mut self, key: &str, server: ProcessId) {
         // Callers are not told when an idle server stops, so this is what evicts its stale entry.
         if self.servers.len() >= MAX_PER_PART {
             self.servers.clear();
         }
-        self.servers.insert(key.into(), Location { server, takes_nested, handle: None });
+        self.servers.insert(key.into(), Location { server, handle: None });
     }
 
     pub(super) fn forget(&mut self, key: &str, server: ProcessId) {

@@ -5,12 +5,12 @@
 //! request = nothing                         "does this node run a router?"; the answer is a `Presence`
 //!         | 00  key  timeout  call          a `KeyedCall`, to a router
 //!         | 02  `Question`                  to a router or a shard
-//!         | 03  `HostRequest`               to a router, since 0.1.3
-//!         | 04  keys                        to a router, since 0.1.4: "restart these"; the answer is a `bool`
-//!         | 05                              to a router, since 0.1.4: "you are in a crash loop"
-//!         | 06  node                        to a router, since 0.1.6: "probe this node"; the answer is an `Option<Presence>`
-//!         | 07  key  timeout  call          to a router, since 0.1.6: a `KeyedCall` that is taking a detour
-//!         | 08  server                      to a router, since 0.1.6: "is your call to it open?"; the answer is a `bool`
+//!         | 03  `HostRequest`               to a router
+//!         | 04  keys                        to a router: "restart these"; the answer is a `bool`
+//!         | 05                              to a router: "you are in a crash loop"
+//!         | 06  node                        to a router: "probe this node"; the answer is an `Option<Presence>`
+//!         | 07  key  timeout  call          to a router: a `KeyedCall` that is taking a detour
+//!         | 08  server                      to a router: "is your call to it open?"; the answer is a `bool`
 //! ```
 //!
 //! A node gets a `Question` only after it has answered the empty request, or has sent one. A node without
@@ -113,7 +113,7 @@ pub(super) enum Question {
     Tell(Presence),
     /// The answer is a [`Found`]: the process to ask next. A shard that serves names itself.
     Find(ShardId),
-    /// The answer is a [`Found`]: the key's running server. Since 0.1.7 a router answers it too, for a
+    /// The answer is a [`Found`]: the key's running server. A router answers it too, for a
     /// restart that is taking a detour.
     Locate(String),
 }
@@ -139,18 +139,11 @@ impl HostRequest {
 }
 
 impl Presence {
-    /// Routers of 0.1.2 count from 0, and only compare versions. Later routers start here, so the
-    /// version reveals a router's release without a new message.
+    /// The version of a new router. A node of 0.1.12 would place shards differently beside a lower one.
     pub(super) const FIRST_VERSION: u64 = 1 << 32;
 
-    /// Whether the router proposes owners with bounded loads, and supports nested requests.
-    pub(super) const fn is_since_0_1_3(&self) -> bool {
-        self.version >= Self::FIRST_VERSION
-    }
-
     /// Whether a router is [ready](super::standby). This struct's wire format is frozen, so a router
-    /// adds [`Presence::FIRST_VERSION`] to its version whenever its readiness changes. Routers
-    /// before 0.1.4 never do, and so count as ready.
+    /// adds [`Presence::FIRST_VERSION`] to its version whenever its readiness changes.
     pub(super) const fn is_ready(&self) -> bool {
         let changes = (self.version / Self::FIRST_VERSION).saturating_sub(1);
         changes.is_multiple_of(2)
@@ -159,7 +152,7 @@ impl Presence {
     /// Whether the router was created only to call. Any other starts as [`Role::CutOff`], so it has a
     /// later version by the time that it is drained or on standby.
     pub(super) const fn is_pure_client(&self) -> bool {
-        matches!((self.role, self.version), (Role::Client, 0 | Self::FIRST_VERSION))
+        matches!((self.role, self.version), (Role::Client, Self::FIRST_VERSION))
     }
 
     /// Whether a router that is no host would be one, but for its probation.

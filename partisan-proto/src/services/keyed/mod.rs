@@ -65,7 +65,7 @@
 //!   fencing token.
 //! - A server that crashes or loses its lease gets no time for a final write.
 //! - A shard that stops or moves still serves calls made directly by the handlers of keyed servers.
-//!   A call made through another process, a task or a node of 0.1.2 waits for the next host. If the
+//!   A call made through another process or a task waits for the next host. If the
 //!   move is itself waiting for the calling handler, that handler is killed after the grace period.
 //! - Callers, hosts and voters must be connected to each other, or reach each other
 //!   [on demand](crate::config::OnDemandConfig). If the link between a caller and a host is dead or
@@ -502,8 +502,7 @@ impl KeyedOptions {
     /// which keeps them in order. If only that lane is down or stalled, they wait for it, and take no
     /// [detour](self#detours).
     ///
-    /// A host's graceful shutdown fails no call on this channel if both nodes run 0.1.10 or later. An
-    /// earlier host may close the lane with calls in flight, which fail with [`KeyedError::NoConnection`].
+    /// A host's graceful shutdown fails no call on this channel.
     #[must_use]
     pub const fn channel(mut self, channel: ChannelId) -> Self {
         self.lanes = CallLanes(Some(channel));

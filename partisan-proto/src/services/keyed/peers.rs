@@ -197,12 +197,6 @@ impl Peers {
             && self.host_list.as_ref().is_some_and(|list| list.is_dead(process))
     }
 
-    /// Whether the processes of a node know the mark of [nested](super::local) requests.
-    pub(super) fn takes_nested(&self, node: NodeId) -> bool {
-        node == self.me.router.node
-            || self.presence_of(node).is_some_and(|presence| presence.is_since_0_1_3())
-    }
-
     /// Returns since when all connected routers know the present role, if they do.
     pub(super) fn settled(&self) -> Option<Instant> {
         self.calls.is_empty().then_some(self.settled_at)

@@ -21,7 +21,7 @@ use super::agenda::Agenda;
 use super::lanes::CallLanes;
 use super::local::nested_request;
 use super::locations::OwnLocations;
-use super::messages::{Found, KeyedCall, is_restart_accepted, read_found, write_outcome};
+use super::messages::{Found, KeyedCall, read_found, write_outcome};
 use super::peers::Peers;
 use super::placement::Placement;
 use super::shared::{Gauge, KeyedCounts, Permit};
@@ -122,10 +122,8 @@ enum Open {
     Entry(u64, ProcessId),
     /// The call of an entry, to a relay.
     Detour(u64),
-    /// The restart of an entry, for which this relay locates the key.
-    Restart(u64, ProcessId),
-    /// The restart of an entry, which a relay of 0.1.6 is asked to take over.
-    Transfer(u64),
+    /// The restart of an entry, for which a relay locates the key.
+    Restart(u64),
 }
 
 /// Where a call comes from.
@@ -280,7 +278,7 @@ impl Requests {
             }
             // The call may have run, so it must not be repeated elsewhere.
             Open::Entry(..) | Open::Detour(_) => false,
-            Open::Restart(..) | Open::Transfer(_) => false,
+            Open::Restart(_) => false,
         };
         let hopeless = self.open.iter().filter(|(_, open)| is_hopeless(open));
         for number in hopeless.map(|(number, _)| *number).collect::<Vec<_>>() {
@@ -346,7 +344,7 @@ impl Requests {
                 // caller.
                 if peers.is_leaving(asked.node) {
                     if let Ok(server) = found {
-                        self.send_nested(cx, peers, &key, server);
+                        self.send_nested(cx, &key, server);
                     }
                     found = Err(KeyedError::NotRunning);
                 }
@@ -358,11 +356,8 @@ impl Requests {
             (Open::Detour(id), Signal::Answer { result, .. }) => {
                 self.on_relay_answer(cx, id, result)
             }
-            (Open::Restart(id, relay), Signal::Answer { result, .. }) => {
-                self.on_located_by_relay(cx, id, relay, &result);
-            }
-            (Open::Transfer(id), Signal::Answer { result, .. }) => {
-                self.on_restarted(cx.now(), id, is_restart_accepted(&result));
+            (Open::Restart(id), Signal::Answer { result, .. }) => {
+                self.on_located_by_relay(cx, id, &result);
             }
             (Open::Entry(id, server), _) => {
                 let Some(entry) = self.entries.get(&id) else { return };
@@ -413,7 +408,7 @@ impl Requests {
         // For a restart, the location may be that of the server that has ended.
         let is_restart = self.restarts.contains(&id) || call.as_ref().is_some_and(Call::is_lookup);
         if let Some(server) = server.filter(|_| !is_restart) {
-            return self.send(cx, peers, id, server);
+            return self.send(cx, id, server);
         }
 
         let shard = shard_of(key);
@@ -553,14 +548,12 @@ impl Requests {
 
         route.tries = 0;
         if let Ok(server) = found {
-            self.locations.at(key, |locations| {
-                locations.insert(key, server, peers.takes_nested(server.node))
-            });
+            self.locations.at(key, |locations| locations.insert(key, server));
         }
         for id in waiting.entries {
             match &found {
                 _ if self.restarts.contains(&id) => self.on_restarted(cx.now(), id, found.is_ok()),
-                Ok(server) => self.send(cx, peers, id, *server),
+                Ok(server) => self.send(cx, id, *server),
                 Err(KeyedError::Failed(Failure::Exited(reason))) => {
                     self.on_crash_loop(cx.now(), id, reason);
                 }
@@ -593,7 +586,7 @@ impl Requests {
     }
 
     /// Forwards an entry's call to `server`. An entry without a call monitors the server instead.
-    fn send(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, id: u64, server: ProcessId) {
+    fn send(&mut self, cx: &mut ActorContext<'_>, id: u64, server: ProcessId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         let number = match &mut entry.call {
             None => cx.monitor(server),
@@ -606,8 +599,8 @@ impl Requests {
             Some(Call { reply_to, payload, deadline, sent, .. }) => {
                 self.agenda.remove(*deadline, Task::Expire(id));
                 let timeout = Some(deadline.since(cx.now()));
-                let is_marked = entry.is_nested && peers.takes_nested(server.node);
-                let payload = if is_marked { nested_request(payload) } else { payload.clone() };
+                let payload =
+                    if entry.is_nested { nested_request(payload) } else { payload.clone() };
                 cx.set_trace(cx.trace_of(reply_to));
                 let lane = self.lanes.of(&entry.key);
                 let number = cx.call_on(Server::Process(server.into()), payload, timeout, lane);
@@ -620,10 +613,10 @@ impl Requests {
 
     /// Sends the nested entries that wait for a key, without caching the server's location for
     /// other calls.
-    fn send_nested(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, key: &str, to: ProcessId) {
+    fn send_nested(&mut self, cx: &mut ActorContext<'_>, key: &str, to: ProcessId) {
         let waiting = self.routes.get_mut(&shard_of(key)).and_then(|route| route.keys.get_mut(key));
         for id in waiting.map(|it| it.take_nested(&self.entries)).unwrap_or_default() {
-            self.send(cx, peers, id, to);
+            self.send(cx, id, to);
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The router starts each one on its new host by locating its key, as for a call. It locates a few at a time, so
 //! that they do not crowd out starts for which a caller waits. A router whose node is leaving has no time for that,
-//! and transfers the keys to another host. If all hosts refuse, as those before 0.1.4 do, it restarts what it can.
+//! and transfers the keys to another host. If all hosts refuse, it restarts what it can.
 //!
 //! If the new host is behind a dead link, the relay of the [detour](super::detours) locates the key.
 

@@ -22,8 +22,6 @@ use crate::types::ProcessId;
 pub(super) struct Shares {
     /// The routers of the hosts, ascending.
     hosts: Vec<ProcessId>,
-    /// Whether loads are bounded. False if any host runs 0.1.2, which uses plain rendezvous hashing.
-    is_bounded: bool,
     /// The index into `hosts` for each shard. Computed lazily, because hosts often join in bursts.
     owners: OnceCell<Vec<usize>>,
 }
@@ -31,16 +29,12 @@ pub(super) struct Shares {
 impl Shares {
     /// Replaces the hosts with those of `routers` that have the host role. Returns whether they have changed.
     pub(super) fn update(&mut self, routers: impl Iterator<Item = Presence>) -> bool {
-        let mut hosts = Vec::new();
-        let mut is_bounded = true;
-        for host in routers.filter(|router| router.role == Role::Host) {
-            hosts.push(host.router);
-            is_bounded &= host.is_since_0_1_3();
-        }
+        let hosts = routers.filter(|router| router.role == Role::Host).map(|host| host.router);
+        let mut hosts = Vec::from_iter(hosts);
         hosts.sort_unstable();
-        let has_changed = (&hosts, is_bounded) != (&self.hosts, self.is_bounded);
+        let has_changed = hosts != self.hosts;
         if has_changed {
-            *self = Self { hosts, is_bounded, owners: OnceCell::new() };
+            *self = Self { hosts, owners: OnceCell::new() };
         }
         has_changed
     }
@@ -82,9 +76,6 @@ impl Shares {
 
     /// Returns the maximum number of shards for a host. It exceeds the fair share, so every shard finds a host.
     fn capacity(&self, host: ProcessId) -> usize {
-        if !self.is_bounded {
-            return SHARDS;
-        }
         let hosts = self.hosts.len() as u64;
         // A 16-bit fixed-point fraction in [0, 1), which is added to the share before rounding down.
         let fraction = mix(host.node.as_u64()) >> 48;

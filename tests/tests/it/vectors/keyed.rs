@@ -61,20 +61,12 @@ fn presence_exchange(lines: &mut Lines) -> Solo<KeyRouter> {
     for node in 2..=6 {
         let instance = Instance { node: NodeId::from_u64(node), incarnation: Incarnation(1) };
         router.signal(Signal::NodeUp { instance, spec: super::spec() });
-        let presence = [node as u8, 1, 1, 1, 0];
+        let presence = [node as u8, 1, 1, 0x80, 0x80, 0x80, 0x80, 0x10, 0];
         let [probe, tell] = [(); 2].map(|()| answer_call(&mut router, &presence).1);
         if node == 2 {
             lines.add("the probe of a router", &probe);
-            // The version only has to increase. It starts at 0 in 0.1.2, and at 2³² from 0.1.3 on.
-            for (name, bytes) in
-                [("its presence", ask(&mut router, probe)), ("it tells its presence", tell)]
-            {
-                let head = &bytes[..bytes.len() - 6];
-                let version = [0];
-                let role = &bytes[bytes.len() - 1..];
-                lines.add(name, &[head, &version, role].concat());
-                lines.add(&format!("{name} since 0.1.3"), &bytes);
-            }
+            lines.add("its presence", &ask(&mut router, probe));
+            lines.add("it tells its presence", &tell);
         }
     }
 

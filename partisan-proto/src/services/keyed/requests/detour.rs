@@ -6,7 +6,6 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::slice;
 
 use bytes::Bytes;
 
@@ -15,7 +14,7 @@ use crate::interface::Server;
 use crate::processes::ActorContext;
 use crate::services::keyed::error::is_permanent;
 use crate::services::keyed::messages::{
-    KeyedCall, QUESTION_TIMEOUT, Question, read_found, read_outcome, write_restart,
+    KeyedCall, QUESTION_TIMEOUT, Question, read_found, read_outcome,
 };
 use crate::services::keyed::peers::Peers;
 use crate::services::keyed::{KeyedError, ShardId, nested_request};
@@ -96,7 +95,7 @@ impl Requests {
         let Some(Entry { key, call, is_nested, .. }) = self.entries.get_mut(&id) else { return };
         let Some(Call { reply_to, payload, deadline, sent, .. }) = call else {
             let number = Question::Locate(key.clone()).ask(cx, relay);
-            self.open.insert(number, Open::Restart(id, relay));
+            self.open.insert(number, Open::Restart(id));
             return;
         };
 
@@ -127,18 +126,11 @@ impl Requests {
     /// Completes a restart whose key the relay has located, or retries it.
     pub(super) fn on_located_by_relay(
         &mut self,
-        cx: &mut ActorContext<'_>,
+        cx: &ActorContext<'_>,
         id: u64,
-        relay: ProcessId,
         result: &Result<Bytes, CallError>,
     ) {
-        let Some(Entry { key, .. }) = self.entries.get(&id) else { return };
-
-        // A router of 0.1.6 locates no keys for others. But it accepts restarts, and takes no detour with them.
-        if matches!(result, Err(CallError::Failed(Failure::NotUnderstood))) {
-            let request = write_restart(slice::from_ref(key));
-            let number = cx.call(Server::Process(relay.into()), request, Some(QUESTION_TIMEOUT));
-            self.open.insert(number, Open::Transfer(id));
+        if !self.entries.contains_key(&id) {
             return;
         }
 

@@ -4,8 +4,6 @@
 //! the shard and acquire its lease, one to locate the server, and one for the call. If the shard moves
 //! meanwhile, all of that starts over. So a router also relays its question through the overlay, and
 //! the host prepares the shard while the session opens. The call then takes eight round trips.
-//!
-//! Routers before 0.1.4 ignore these messages.
 
 use serde::{Deserialize, Serialize};
 

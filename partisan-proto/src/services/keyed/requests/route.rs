@@ -102,7 +102,7 @@ impl Requests {
             && route.tries < MAX_HANDOVER_POLLS;
         let timeout = question_timeout(cx, is_moving || peers.is_dead(process));
 
-        let number = ask(cx, peers, process, &Question::Find(shard), is_nested, timeout);
+        let number = ask(cx, process, &Question::Find(shard), is_nested, timeout);
         route.question = Some(PendingFind { number, sent_at: cx.now(), cause });
         self.open.insert(number, Open::Find(shard, process));
 
@@ -212,7 +212,7 @@ impl Waiting {
             cx.set_trace(self.trace);
             let timeout = question_timeout(cx, peers.is_dead(shard));
             let question = Question::Locate(key.into());
-            let number = ask(cx, peers, shard, &question, self.is_nested, timeout);
+            let number = ask(cx, shard, &question, self.is_nested, timeout);
             cx.set_trace(None);
             open.insert(number, Open::Locate(key.into(), shard));
         }
@@ -222,14 +222,13 @@ impl Waiting {
 /// Asks a router or a shard. Returns the number of the call.
 fn ask(
     cx: &mut ActorContext<'_>,
-    peers: &Peers,
     process: ProcessId,
     question: &Question,
     is_nested: bool,
     timeout: Duration,
 ) -> u64 {
     let mut request = question.write();
-    if is_nested && peers.takes_nested(process.node) {
+    if is_nested {
         request = nested_request(&request);
     }
     cx.call(Server::Process(process.into()), request, Some(timeout))

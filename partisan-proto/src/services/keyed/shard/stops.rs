@@ -127,7 +127,7 @@ impl Shard {
         self.idle_checks.insert(number, server.serial);
     }
 
-    /// Handles the router's answer. Any failure, such as the refusal of a router before 0.1.6, means "no call".
+    /// Handles the router's answer. Any failure means "no call".
     pub(super) fn on_idle_check(
         &mut self,
         cx: &ActorContext<'_>,

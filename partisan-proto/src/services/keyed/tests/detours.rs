@@ -32,7 +32,7 @@ fn connected() -> Solo<KeyRouter> {
     let mut solo = Solo::start(KeyRouter::client(options()));
     connect(&mut solo, host(HOST));
     for node in RELAYS {
-        connect(&mut solo, Presence { role: Role::Client, version: 0, ..host(node) });
+        connect(&mut solo, Presence { role: Role::Client, ..host(node) });
     }
     solo
 }
@@ -162,18 +162,6 @@ fn a_restart_takes_the_detour_until_a_relay_has_located_its_key() {
 }
 
 #[test]
-fn a_relay_of_0_1_6_takes_the_restart_over() {
-    let mut solo = with_detour();
-    solo.request(write_restart(&["a".into()]));
-    exchange(&mut solo, RELAYS[0], LOCATE, Err::<(), _>(CallError::Failed(Failure::NotUnderstood)));
-
-    // The relay does not know the question, so it gets a `Request::Restart` for the key instead.
-    exchange(&mut solo, RELAYS[0], b"\x04\x01\x01a", Ok(true));
-    solo.advance(10 * SECOND);
-    assert!(calls(&mut solo).iter().all(|(.., payload)| payload != LOCATE));
-}
-
-#[test]
 fn a_relay_locates_a_key_anew_for_each_restart() {
     let mut solo = connected();
     // The first lookup asks the router and the shard for the shard, and then for the server.
@@ -250,7 +238,14 @@ fn a_silent_neighbor_is_reached_by_the_detour_until_it_answers() {
 fn the_relay_reports_the_role_of_a_silent_neighbor() {
     let (mut solo, _) = with_silent_host();
     solo.advance(QUESTION_TIMEOUT);
-    answer_call(&mut solo, Ok(Some(Presence { role: Role::Client, version: 2, ..host(HOST) })));
+    answer_call(
+        &mut solo,
+        Ok(Some(Presence {
+            role: Role::Client,
+            version: Presence::FIRST_VERSION + 1,
+            ..host(HOST)
+        })),
+    );
     let mut overview = Overview::default();
     solo.actor().inspect(solo.now(), &mut overview);
     assert_eq!(overview.keyed[0].hosts(), 0);

@@ -138,15 +138,8 @@ fn down<A: Actor>(solo: &mut Solo<A>, number: u64, process: ProcessId, reason: E
     solo.run();
 }
 
-/// The router of a host that runs release 0.1.2.
 fn host(node: u64) -> Presence {
-    Presence { router: process(node, 1), version: 1, role: Role::Host }
-}
-
-/// Caches the location of a server that accepts nested calls.
-fn cache(locations: &mut Locations, key: &str, server: ProcessId) {
-    let takes_nested = true;
-    locations.insert(key, server, takes_nested);
+    Presence { router: process(node, 1), version: Presence::FIRST_VERSION, role: Role::Host }
 }
 
 #[test]
@@ -169,7 +162,7 @@ fn only_a_request_that_no_server_has_started_is_retried() {
         (CallError::NoConnection, false),
     ] {
         let mut locations = Locations::default();
-        cache(&mut locations, "a", server);
+        locations.insert("a", server);
         let verdict = locations.on_failure("a", server, error);
 
         assert_eq!(verdict.is_ok(), is_repeated);
@@ -200,7 +193,7 @@ fn only_the_refusal_of_a_request_proves_that_it_did_not_decode() {
 fn a_node_caches_a_bounded_number_of_keys() {
     let mut locations = Locations::default();
     for number in 0..=MAX_PER_PART {
-        cache(&mut locations, &format!("{number}"), process(2, 7));
+        locations.insert(&format!("{number}"), process(2, 7));
         assert!(locations.get(&format!("{number}")).is_some());
         assert_eq!(locations.get("0").is_some(), number < MAX_PER_PART);
     }
@@ -211,7 +204,7 @@ fn a_handle_is_made_once_for_each_location() {
     let mut locations = Locations::default();
     assert_eq!(locations.handle("a", |_| 0_u64), None);
     for server in [process(2, 7), process(2, 8)] {
-        cache(&mut locations, "a", server);
+        locations.insert("a", server);
         let expected = Some((server, Arc::new(server.serial.0)));
         assert_eq!(locations.handle("a", |server| server.serial.0), expected);
         // The cached handle is returned, not the 0 of this closure.
@@ -255,12 +248,12 @@ fn hedged_lookups_keep_their_encoding() {
 fn a_direct_call_that_has_not_run_falls_back_to_the_router_with_its_remaining_time() {
     let at = Instant::from_secs;
     let timeout = Duration::from_secs(5);
-    for (takes_nested, is_in_server) in [(true, true), (true, false), (false, true)] {
+    for is_in_server in [true, false] {
         let mut locations = Locations::default();
         assert!(locations.begin_call(at(1), "a", timeout, is_in_server, drop).is_none());
-        locations.insert("a", process(2, 7), takes_nested);
+        locations.insert("a", process(2, 7));
         let (call, _) = locations.begin_call(at(1), "a", timeout, is_in_server, drop).unwrap();
-        assert_eq!((call.server, call.is_nested), (process(2, 7), takes_nested && is_in_server));
+        assert_eq!((call.server, call.is_nested), (process(2, 7), is_in_server));
 
         // The call began at second 1 with a timeout of 5 s, so 3 s remain at second 3.
         let missed = CallError::Failed(Failure::NoProcess);

@@ -7,11 +7,6 @@ use crate::services::keyed::shares::{Shares, score};
 use crate::services::leases::{LEASE_SERVER, LeaseReply};
 use crate::types::{Channels, Instance, NodeName, NodeSpec};
 
-/// A host of the current release, which assigns the shards in equal shares.
-fn current_host(node: u64) -> Presence {
-    Presence { version: Presence::FIRST_VERSION, ..host(node) }
-}
-
 fn owners(hosts: impl Iterator<Item = Presence>) -> Vec<ProcessId> {
     let mut shares = Shares::default();
     shares.update(hosts);
@@ -47,10 +42,10 @@ fn find(solo: &mut Solo<KeyRouter>, shard: ShardId) -> Found {
 
 #[test]
 fn shares_are_even_and_the_mean_join_moves_less_than_twice_its_share() {
-    let mut before = owners((1..=3).map(|it| current_host(mix(it))));
+    let mut before = owners((1..=3).map(|it| host(mix(it))));
     let mut ratios = 0.0;
     for hosts in 4..=100 {
-        let after = owners((1..=hosts as u64).map(|it| current_host(mix(it))));
+        let after = owners((1..=hosts as u64).map(|it| host(mix(it))));
         let share = |owner| after.iter().filter(|other| *other == owner).count();
         assert_eq!(after.len(), SHARDS);
         assert!(after.iter().map(share).max() <= Some(SHARDS.div_ceil(hosts) + 1), "{hosts}");
@@ -66,8 +61,8 @@ fn shares_are_even_and_the_mean_join_moves_less_than_twice_its_share() {
 /// All nodes must compute the same owners, so a checksum pins the assignment across releases.
 #[test]
 fn the_owners_follow_from_the_hosts_alone() {
-    let found = owners((1..=30).map(current_host));
-    assert_eq!(found, owners((1..=30).rev().map(current_host)));
+    let found = owners((1..=30).map(host));
+    assert_eq!(found, owners((1..=30).rev().map(host)));
     assert_eq!(
         found.iter().fold(0, |sum, owner| mix(sum ^ owner.node.as_u64())),
         14_937_519_790_334_850_984
@@ -76,33 +71,25 @@ fn the_owners_follow_from_the_hosts_alone() {
     // Routers in other roles own no shard.
     let others =
         [Role::CutOff, Role::Client, Role::Leaving].map(|role| Presence { role, ..host(31) });
-    assert_eq!(owners((1..=30).map(current_host).chain(others)), found);
+    assert_eq!(owners((1..=30).map(host).chain(others)), found);
     assert_eq!(owners(others.into_iter()), []);
 }
 
-#[test]
-fn beside_a_host_of_0_1_2_each_shard_goes_to_its_best_host() {
-    let best = |shard| (1..=30).map(|node| process(node, 1)).max_by_key(|it| score(*it, shard));
-    let expected: Vec<_> = (0..=ShardId::MAX).filter_map(best).collect();
-    assert_eq!(owners((1..30).map(current_host).chain([host(30)])), expected);
-    assert_ne!(owners((1..=30).map(current_host)), expected);
-}
-
-/// A client of 0.1.2 asks the host with the best score, also if that one is full.
+/// A caller that knows other hosts may ask one that does not own the shard.
 #[test]
 fn a_lookup_is_forwarded_only_to_a_lower_score_and_a_persistent_one_gets_the_shard() {
     let compare_owner_score = |owners: &[ProcessId], shard: ShardId| {
         score(owners[usize::from(shard)], shard).cmp(&score(process(1, 1), shard))
     };
     // Find a cluster size at which some shard's owner has a lower score than this host (node 1).
-    let mut cases = (3..40).map(|last| (last, owners((1..=last).map(current_host))));
+    let mut cases = (3..40).map(|last| (last, owners((1..=last).map(host))));
     let (last, owners, forwarded) = cases
         .find_map(|(last, owners)| {
             let shard = (0..=ShardId::MAX).find(|it| compare_owner_score(&owners, *it).is_lt())?;
             Some((last, owners, shard))
         })
         .unwrap();
-    let mut solo = hosting((2..=last).map(current_host));
+    let mut solo = hosting((2..=last).map(host));
     assert_eq!(find(&mut solo, forwarded), Ok(owners[usize::from(forwarded)]));
 
     // A lookup for an owner with a higher score is refused, until lookups have kept arriving for

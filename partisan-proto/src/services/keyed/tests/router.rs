@@ -143,7 +143,14 @@ fn no_request_goes_to_a_node_that_leaves() {
     answer_call(&mut solo, Ok(9_u8));
 
     // The router asks the shard again, but does not call the server that it names.
-    solo.request(Question::Tell(Presence { version: 2, role: Role::Leaving, ..host(2) }).write());
+    solo.request(
+        Question::Tell(Presence {
+            version: Presence::FIRST_VERSION + 1,
+            role: Role::Leaving,
+            ..host(2)
+        })
+        .write(),
+    );
     call(&mut solo, "a");
     assert_eq!(answer_call(&mut solo, Ok(Found::Ok(process(2, SERVER)))), process(2, SHARD).into());
     assert_eq!(calls(&mut solo), []);
