@@ -6,9 +6,8 @@
 //! are not directly connected. It may lag seconds behind a new server's first message, so that
 //! server is *provisional* until the directory lists it.
 //!
-//! An application process must not be able to block subscriptions by looking like a server. On a
-//! node before 0.1.3 any process can enlist, so a connected node is always asked to
-//! identify its server. On any node a process can take the server's name, so subscriptions wait
+//! An application process must not be able to block subscriptions by looking like a server. So a
+//! connected node is always asked to identify its server. A process can take the server's name, so subscriptions wait
 //! only [`NODE_PATIENCE`] for that answer.
 
 use alloc::vec::Vec;

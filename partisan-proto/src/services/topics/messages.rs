@@ -22,8 +22,7 @@ use crate::interface::declaration::services::topics::SERVER_MARK as MARK;
 use crate::types::{ChannelId, Incarnation, ProcessId, Serial};
 use crate::wire::StableHasher;
 
-/// Servers since 0.1.3 count their epochs from here, and earlier ones from 1. So a server's first
-/// message shows whether it can read [`ServerMessage::SyncWith`].
+/// Servers count their epochs from here. One of 0.1.12 sends no [`Details`] to a peer with a lower epoch.
 pub(super) const FIRST_EPOCH: u64 = 1 << 32;
 
 /// The epoch for a server's new links. It grows whenever the server drops or resets a link.
@@ -59,12 +58,11 @@ pub(super) enum ServerMessage {
     /// Statistics from a local forwarder: the missed publications and the gaps of all its
     /// subscribers.
     Lost { topic: TopicName, missed: u64, gaps: u64 },
-    /// The sender wants to know the [previous run](super::restarts) of the receiver's node. A
-    /// server of 0.1.2 ignores this.
+    /// The sender wants to know the [previous run](super::restarts) of the receiver's node.
     AskPreviousRun,
     /// The answer to `AskPreviousRun`.
     PreviousRun(Incarnation),
-    /// `Sync` with details, for a server whose epoch is at least [`FIRST_EPOCH`].
+    /// `Sync` with details, for a server whose epoch the sender knows.
     SyncWith(Link, Option<Batch>, Details),
     /// A broadcast that replaces a `SyncWith` on each link.
     Round(Round),
@@ -77,7 +75,7 @@ pub(super) enum ServerMessage {
     SyncAt(Link, Batch, Details, NodeAddress),
 }
 
-/// What servers since 0.1.3 add to the state of a link.
+/// What [`ServerMessage::SyncWith`] adds to the state of a link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Details {
     /// The policy changes in the batch, which apply after its other changes. A topic starts with
@@ -110,7 +108,7 @@ pub(super) struct Link {
     /// The version of the receiver's interests that the sender has.
     pub(super) known: Option<u64>,
     /// Whether the sender's node may have published to a topic of the receiver before it knew of the
-    /// subscription. In a goodbye, and before 0.1.4, any publication counts.
+    /// subscription. In a goodbye, any publication counts.
     pub(super) has_published: bool,
 }
 
@@ -139,8 +137,7 @@ pub(super) enum ForwarderMessage {
     Gap,
     /// From its own server: a server is gone.
     Gone(Run),
-    /// The forwarder has confirmed this stamp, which was never sent. A forwarder of 0.1.2 ignores
-    /// this.
+    /// The forwarder has confirmed this stamp, which was never sent.
     NeverSent(Stamp),
 }
 

@@ -122,8 +122,7 @@
 //!   arrives within 5 s.
 //!
 //! There is no gap, and so a loss can go unreported, if a node that was never reached under a
-//! partial view restarts without stored state, stops again before it can say whether it ran before,
-//! or is older than 0.1.3.
+//! partial view restarts without stored state, or stops again before it can say whether it ran before.
 //!
 //! **Gaps after a graceful shutdown.** Subscribers get a gap, as after a crash, if the goodbye is
 //! lost or more than one second late, or if more than 16,384 topics have unacknowledged messages
@@ -141,10 +140,6 @@
 //! | A forwarder waits for an overtaken message. | 0.3 s | 12 | 6 s |
 //! | A publisher waits for a node that makes no progress. | 0.7 s | 12 | 6 s |
 //! | Subscribers wait for the goodbye of a graceful shutdown. | 1 s | 12 | 6 s |
-//!
-//! **Mixed clusters.** Nodes before 0.1.2 have no topics. They get one call at the start of each
-//! session, and relay publications like any message. Nodes of 0.1.2 do not report their
-//! subscribers' [`WhenFull`], so publishers wait for them as long as they are connected.
 //!
 //! # Slow and dead nodes
 //!

@@ -8,13 +8,13 @@
 //! liveness probe.
 //!
 //! A batch that has timed out may still be queued on a slow link, so only its first few changes are
-//! retransmitted. A peer of any release that has the batch ignores them, and confirms the batch. One
+//! retransmitted. A peer that has the batch ignores them, and confirms the batch. One
 //! that lacks it confirms just those changes, and then gets the rest.
 //!
 //! A corrupt message can make the two servers disagree. The one that notices resets the link.
 
 use super::interests::{Changes, Interests};
-use super::messages::{Batch, FIRST_EPOCH, Link, Policies};
+use super::messages::{Batch, Link, Policies};
 use super::progress::{NODE_PATIENCE, Progress};
 use super::rounds::RoundState;
 use crate::types::rtt::Rtt;
@@ -108,15 +108,9 @@ impl Peer {
         self.peer_epoch > 0
     }
 
-    /// Whether the peer may understand rounds: its release does, or is still unknown.
-    pub(super) const fn may_read_rounds(&self) -> bool {
-        !self.is_linked() || self.has_details()
-    }
-
     /// Whether a round can replace the message that is due.
     pub(super) const fn can_use_round(&self) -> bool {
-        self.may_read_rounds()
-            && self.round_state.can_be_asked()
+        self.round_state.can_be_asked()
             && !(self.is_awaited() || self.progress.is_probing() || self.outdated.is_some())
     }
 
@@ -134,12 +128,6 @@ impl Peer {
     /// Whether this server holds back its syncs, because it expects the peer to send first.
     pub(super) const fn is_held(&self) -> bool {
         self.round_state.held_until.is_some() && !self.progress.is_probing()
-    }
-
-    /// Whether the peer reads and sends [`Details`](super::messages::Details), as servers since
-    /// 0.1.3 do.
-    pub(super) const fn has_details(&self) -> bool {
-        self.peer_epoch >= FIRST_EPOCH
     }
 
     /// Whether the peer has been behind for so long that subscriptions no longer wait for it.

@@ -253,7 +253,7 @@ impl Progress {
     }
 
     /// Decides whether to relay, delay or skip a copy that has no direct route. `when_full` is
-    /// `None` for a node before 0.1.3.
+    /// `None` until the node has reported it.
     pub(super) fn relay(&mut self, now: Instant, rtt: Rtt, when_full: Option<WhenFull>) -> CopyWay {
         let way = self.way_by_silence(now, rtt, when_full);
         let pause = now.since(mem::replace(&mut self.last_copy_at, now));
@@ -316,8 +316,8 @@ impl Progress {
         if self.silence(now) < rtt.scale(timeout) { CopyWay::Later } else { CopyWay::PassedOver }
     }
 
-    /// Polls on behalf of a blocked copy, and returns whether to skip the node. A node before 0.1.3
-    /// does not report its overflow policy, so it is never skipped.
+    /// Polls on behalf of a blocked copy, and returns whether to skip the node. One that has not
+    /// reported its overflow policy is never skipped.
     pub(super) fn poll_stall(
         &mut self,
         now: Instant,

@@ -2,7 +2,7 @@
 //!
 //! Such an incarnation may have published behind a network partition. A node with stored state
 //! knows its previous incarnation. If that is the one that said goodbye, nothing was lost. Any
-//! other answer causes a gap. So does a missing answer, as from a node before 0.1.3.
+//! other answer causes a gap. So does a missing answer.
 //!
 //! Under a partial view no node lists all members, so a node may be met for the first time after a restart. It
 //! is asked too, and any previous incarnation causes a gap. Here a missing answer causes none, because most such

@@ -81,7 +81,7 @@ pub(super) struct Receipt {
     pub(super) round: u64,
     /// The nodes whose answers are missing, or are confirmed by a sync.
     pub(super) except: Vec<NodeId>,
-    /// Set only by servers of 0.1.3, if their node had published anything by the last offer.
+    /// Always false. It stays because it takes a byte on the wire.
     pub(super) has_published: bool,
 }
 

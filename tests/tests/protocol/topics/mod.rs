@@ -11,29 +11,23 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_proto::processes::behaviour::{
-    CallResult, Caller, GenServer, Info, Init, Next, Pending, Protocol, ServerProcess, ServerRef,
-};
+use partisan_proto::processes::behaviour::{Pending, ServerProcess};
 use partisan_proto::processes::groups::{
-    GROUP_HANDLER, GroupCall, GroupNews, GroupReply, GroupServer, MemberChange, MemberProtocol,
-    MemberReply, MemberRequest, Place, RecordChange, RecordPart, RecordState, ServerRun, Value,
+    GroupServer, MemberChange, MemberProtocol, MemberReply, MemberRequest, Value,
 };
 use partisan_proto::processes::topics::{
     TOPIC_SERVER, TopicCall, TopicEvent, TopicName, TopicReply, TopicServer, WhenFull,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::{HandlerId, Serial};
 use partisan_proto::wire::Frame;
-use partisan_proto::{
-    Broadcast, ChannelId, Duration, ExitReason, Instant, ProcessId, ProcessName, Signal,
-};
+use partisan_proto::{ChannelId, Duration, ExitReason, Instant, ProcessId, ProcessName, Signal};
 use partisan_sim::check::broadcast;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;
 use partisan_sim::showcase::applications::{Application, ask_all, broken, groups, process};
 use partisan_sim::{InFlight, Restart, Scenario, Verdict, World, WorldOptions};
 
-use crate::setup::{count_frames, drop_frames};
+use crate::setup::drop_frames;
 
 const SECOND: Duration = Duration::from_secs(1);
 const RESTART: Restart = Restart { keep_state: true, new_address: false };
@@ -439,93 +433,4 @@ fn publications_lost_in_a_partition_cause_a_gap_even_if_the_publisher_restarts()
             "{subscriber_restarts}: {last:?}"
         );
     }
-}
-
-/// Mimics the group server of a released version. It announces two members, understands only the
-/// released messages, and records any others.
-#[derive(Debug)]
-struct Released(Arc<Mutex<Vec<Info>>>);
-
-impl Protocol for Released {
-    type Call = GroupCall;
-    type Reply = GroupReply;
-    type Cast = GroupNews;
-}
-
-impl GenServer for Released {
-    type Continue = ();
-
-    fn init(&mut self, cx: &mut ActorContext<'_>) -> Init<Self> {
-        let ProcessId { node, birth, serial } = cx.me();
-        let server = ServerRun { term: 0, birth, serial };
-        let joined =
-            |it| RecordChange { place: Place::Group(room()), process: Serial(it), joined: true };
-        let state = RecordState { node, server, beat: 1, version: 2 };
-        let changes = vec![(1, joined(70)), (2, joined(71))];
-        let news = GroupNews::Record(RecordPart { state, after: 0, anew: false, changes });
-        let payload = ServerRef::<Self>::write_cast(&news).unwrap();
-        let handler = HandlerId::of(&GROUP_HANDLER.parse().unwrap());
-        cx.subscribe(handler);
-        cx.broadcast(Broadcast { handler, key: Vec::new().into(), payload });
-        Init::Run(Next::Wait)
-    }
-
-    fn handle_call(
-        &mut self,
-        _: GroupCall,
-        _: Caller<GroupReply>,
-        _: &mut ActorContext<'_>,
-    ) -> CallResult<Self> {
-        CallResult::reply(GroupReply::Done)
-    }
-
-    fn handle_cast(&mut self, _: GroupNews, _: &mut ActorContext<'_>) -> Next<Self> {
-        Next::Wait
-    }
-
-    fn handle_info(&mut self, info: Info, _: &mut ActorContext<'_>) -> Next<Self> {
-        self.0.lock().unwrap().push(info);
-        Next::Wait
-    }
-}
-
-#[test]
-fn an_old_version_gets_one_topic_call_from_each_node_and_no_unreadable_message() {
-    let (mut world, trial) = subscribed();
-    let unknown = Arc::default();
-    let frames = count_frames(&mut world, |sent| {
-        sent.to == 3 && (is_publication(sent) || format!("{:?}", sent.frame).contains(TOPIC_SERVER))
-    });
-
-    world.set_program(Rc::new(|_, _| Vec::new()));
-    let old = world.add_node();
-    world.join(old, 0);
-    world.run_for(10 * SECOND);
-    let (actor, options) =
-        process(groups::server_name(), ServerProcess::new(Released(Arc::clone(&unknown))));
-    let server = world.spawn_with(old, actor, options).unwrap();
-
-    [0, 0].into_iter().for_each(|node| trial.spawn_publisher(&mut world, node, Topic(0), 3));
-    world.run_for(30 * SECOND);
-    assert_eq!((frames.get(), world.processes(old).contains(&server)), (3, true));
-    assert!(unknown.lock().unwrap().is_empty(), "{unknown:?}");
-
-    for request in [MemberRequest::Recipients(room()), MemberRequest::OfferRecipients(room())] {
-        let known =
-            ask_all::<MemberProtocol>(&mut world, &groups::server_name(), &request.into(), SECOND);
-        let MemberReply::Recipients(recipients) = &known[&1] else { panic!("{known:?}") };
-        let mut copies: Vec<_> = recipients
-            .iter()
-            .map(|it| (it.process.node == server.node, it.is_member, it.members))
-            .collect();
-        copies.sort_unstable();
-        assert_eq!(copies, [(false, false, 2), (true, true, 1), (true, true, 1)]);
-    }
-
-    let ledger = trial.ledger();
-    assert!(ledger.subscribers.values().all(|it| it.since.is_some()));
-    let events = ledger.subscribers.values().flat_map(|it| &it.events);
-    let is_message = events.map(|(_, it)| matches!(it, TopicEvent::Message(_)));
-    // Two subscribers each get the three publications of two publishers.
-    assert_eq!(is_message.collect::<Vec<_>>(), [true; 12]);
 }

@@ -2,17 +2,12 @@
 
 use std::rc::Rc;
 
+use partisan_proto::Config;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
 use partisan_proto::driver::host::Service;
 use partisan_proto::interface::SpawnOptions;
-use partisan_proto::processes::behaviour::ServerRef;
-use partisan_proto::processes::groups::{
-    GROUP_HANDLER, GroupNews, GroupServer, Place, RecordChange, RecordPart, RecordState, ServerRun,
-};
 use partisan_proto::processes::topics::TopicEvent::{self, Gap, Message, Missed};
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::HandlerId;
-use partisan_proto::{Broadcast, Config, ProcessId};
 use partisan_sim::{Cut, Restart, World, WorldOptions};
 
 use super::{RESTART, SECOND, Topic, Trial, topic_server};
@@ -153,24 +148,11 @@ fn a_partitioned_incarnation_causes_a_gap_even_if_the_previous_or_next_one_has_n
     }
 }
 
-/// A process that never replies. With `true`, it announces that it is in the topic servers' group,
-/// as version 0.1.2 does for any process that joins a group of that name.
+/// A process that never replies.
 #[derive(Debug)]
-struct Impostor(bool);
+struct Impostor;
 
 impl Actor for Impostor {
-    fn start(&mut self, cx: &mut ActorContext<'_>) {
-        let ProcessId { node, birth, serial } = cx.me();
-        let state =
-            RecordState { node, server: ServerRun { term: 0, birth, serial }, beat: 1, version: 1 };
-        let place = Place::Group("partisan.topics".parse().unwrap());
-        let changes = vec![(1, RecordChange { place, process: serial, joined: self.0 })];
-        let news = GroupNews::Record(RecordPart { state, after: 0, anew: false, changes });
-        let payload = ServerRef::<GroupServer>::write_cast(&news).unwrap();
-        let handler = HandlerId::of(&GROUP_HANDLER.parse().unwrap());
-        cx.broadcast(Broadcast { handler, key: Vec::new().into(), payload });
-    }
-
     fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
 }
 
@@ -182,31 +164,12 @@ fn can_subscribe(world: &mut World, trial: &Trial) -> bool {
 }
 
 #[test]
-fn an_impostor_that_an_old_node_lists_as_a_topic_server_delays_no_subscription() {
-    let (mut world, trial) = subscribed(ManagerConfig::default(), 2);
-    start_services(&mut world, &[]);
-    let node = world.add_node();
-    let (actor, options) = Service::Topics.program();
-    world.spawn_with(node, actor, options);
-    world.join(node, 0);
-    world.run_for(5 * SECOND);
-
-    world.spawn(node, Impostor(true));
-    world.run_for(SECOND);
-    assert!(can_subscribe(&mut world, &trial));
-}
-
-#[test]
 fn an_impostor_with_the_topic_servers_name_delays_subscriptions_only_at_first() {
     let (mut world, trial) = subscribed(ManagerConfig::default(), 2);
     start_services(&mut world, &[]);
     let node = world.add_node();
     let name = Some(topic_server());
-    world.spawn_with(
-        node,
-        Box::new(Impostor(false)),
-        SpawnOptions { name, ..SpawnOptions::default() },
-    );
+    world.spawn_with(node, Box::new(Impostor), SpawnOptions { name, ..SpawnOptions::default() });
     world.join(node, 0);
 
     world.run_for(6 * SECOND);

@@ -205,9 +205,7 @@ impl TopicServer {
             // their links later.
             self.epochs.advance();
             let excepted = self.peers.iter().filter(|(server, peer)| {
-                peer.may_read_rounds()
-                    && (peer.round_state.answered < last_for_all
-                        || self.audiences.may_have_missed(**server))
+                peer.round_state.answered < last_for_all || self.audiences.may_have_missed(**server)
             });
             let except = excepted.map(|(server, _)| server.node).collect();
             Receipt { round: last_for_all, except, has_published: false }
@@ -497,7 +495,7 @@ impl TopicServer {
         let me = cx.me().node;
         let smaller = self.discovery.direct_peers().take_while(|node| *node < me);
         let mut servers = smaller.flat_map(|node| self.peers.range(links::processes_of(node)));
-        let parent = servers.find(|(_, peer)| peer.has_details() && !peer.is_silent);
+        let parent = servers.find(|(_, peer)| peer.is_linked() && !peer.is_silent);
         // The round's sender may have died meanwhile, and a relay would then flood the cluster.
         let can_relay = !report.answers.is_empty() && self.peers.contains_key(&report.to);
         if let Some(to) = parent.map(|(it, _)| *it).or_else(|| can_relay.then_some(report.to)) {

@@ -38,7 +38,7 @@ use crate::types::{
 /// reports a gap.
 const MAX_WATERMARKS: usize = 1 << 14;
 /// The maximum number of servers that are tracked per node. A node runs one, but its successor may
-/// be discovered before its end is, and on a node before 0.1.3 any process can pose as one.
+/// be discovered before its end is.
 const MAX_SERVERS_PER_NODE: usize = 4;
 /// The maximum number of tracked servers; those on connected nodes may exceed it. The same limit
 /// applies to departed servers whose losses are not reported yet.
@@ -272,7 +272,7 @@ impl TopicServer {
             is_due.then(|| peer.next_batch(cx.now(), cx.rtt(), interests)).flatten().unzip();
 
         let link = peer.link(cx.me(), self.audiences.may_have_missed(server));
-        let message = if peer.has_details() {
+        let message = if peer.is_linked() {
             let policies = policies.unwrap_or_default();
             let digest = self.audiences.digest(server);
             let details = Details { policies, digest };
@@ -403,7 +403,7 @@ impl TopicServer {
         unconfirmed.retain(|_, watermarks| !watermarks.is_empty());
         let (mut indirect, mut pairwise): (Vec<_>, Vec<_>) =
             self.peers.iter().partition(|(server, peer)| {
-                peer.has_details()
+                peer.is_linked()
                     && !self.discovery.is_connected(server.node)
                     && !unconfirmed.contains_key(*server)
             });

@@ -341,7 +341,7 @@ fn way_to(
     }
 }
 
-/// A forwarder's overflow policy. `None` if its server does not report one.
+/// A forwarder's overflow policy. `None` until its server has reported one.
 fn policy(receiver: &Receiver, peer: &Peer) -> Option<WhenFull> {
-    peer.has_details().then_some(receiver.when_full)
+    peer.is_linked().then_some(receiver.when_full)
 }
