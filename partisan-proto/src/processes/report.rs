@@ -619,7 +619,7 @@ fn fmt_directory_behind(f: &mut fmt::Formatter<'_>, node: &str, others: usize) -
     }
     f.write_str(
         " are outdated on this node, because their changes have not arrived for a minute; check \
-         the links to its peers, and upgrade those that run a release before 0.1.10",
+         the links to its peers",
     )
 }
 

@@ -2,15 +2,14 @@
 //!
 //! A *comparison* lists the sender's replicas, and the receiver answers with whatever it has that is newer.
 //! All kinds travel as [`GroupNews::Compare`], which is frozen and has no field for the kind. So each kind is
-//! encoded in a way that earlier releases handle correctly:
+//! encoded in its other fields:
 //!
 //! | Kind | `all` | `mutual` | `known` |
 //! |---|---|---|---|
 //! | [`Kind::Exchange`] | true | true | all replicas |
 //! | [`Kind::All`] | true | false | all replicas |
-//! | [`Kind::Partial`] | false | false | some replicas of other nodes' records |
+//! | [`Kind::Partial`] | false | false | some replicas |
 //! | [`Kind::Barrier`] | false | false | nothing |
-//! | [`Kind::EchoBarrier`] | false | false | the sender's own record, with the heartbeat zero |
 //! | [`Kind::Invitation`] | false | true | the sender's own record, with a new heartbeat |
 //!
 //! Heartbeats begin at one, so a record that is listed with the heartbeat zero is always in the answer.
@@ -41,8 +40,6 @@ pub(super) enum Kind {
     /// Asks for an empty answer. A server answers in FIFO order, so that answer proves that no earlier one is
     /// still in flight.
     Barrier,
-    /// A barrier whose answer echoes the sender's own heartbeat, because servers of 0.1.1 send no empty answers.
-    EchoBarrier,
     /// Asks the receiver to request all records. It gets no answer.
     Invitation,
 }
@@ -50,10 +47,6 @@ pub(super) enum Kind {
 impl Comparison {
     pub(super) const fn barrier() -> Self {
         Self { kind: Kind::Barrier, known: Vec::new() }
-    }
-
-    pub(super) fn echo_barrier(own: RecordState) -> Self {
-        Self { kind: Kind::EchoBarrier, known: vec![RecordState { beat: 0, ..own }] }
     }
 
     pub(super) fn invitation(own: RecordState) -> Self {
@@ -67,18 +60,12 @@ impl Comparison {
         listed.for_each(|state| state.beat = 0);
     }
 
-    pub(super) fn from_wire(
-        from: NodeId,
-        known: Vec<RecordState>,
-        all: bool,
-        mutual: bool,
-    ) -> Self {
+    pub(super) fn from_wire(known: Vec<RecordState>, all: bool, mutual: bool) -> Self {
         let kind = match (all, mutual) {
             (true, true) => Kind::Exchange,
             (true, false) => Kind::All,
             (false, true) => Kind::Invitation,
             (false, false) if known.is_empty() => Kind::Barrier,
-            (false, false) if known.iter().all(|state| state.node == from) => Kind::EchoBarrier,
             (false, false) => Kind::Partial,
         };
         Self { kind, known }
@@ -96,21 +83,12 @@ impl Kind {
     pub(super) const fn is_for_all(self) -> bool {
         matches!(self, Self::Exchange | Self::All)
     }
-
-    pub(super) const fn is_barrier(self) -> bool {
-        matches!(self, Self::Barrier | Self::EchoBarrier)
-    }
 }
 
 /// The state to list for a record of which nothing has arrived. Any run of its server is newer.
 pub(super) const fn unknown_record(node: NodeId) -> RecordState {
     let server = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(0) };
     RecordState { node, server, beat: 0, version: 0 }
-}
-
-/// The state to list for a replica that the answer should skip. It claims a version that the replica lacks.
-pub(super) fn skipped_record(own: RecordState, wanted_version: u64) -> RecordState {
-    RecordState { version: wanted_version.max(own.version), ..own }
 }
 
 #[cfg(test)]
@@ -128,10 +106,9 @@ mod tests {
             (listing(Kind::All), vec![own, other], true, false),
             (listing(Kind::Partial), vec![own, other], false, false),
             (Comparison::barrier(), vec![], false, false),
-            (Comparison::echo_barrier(own), vec![RecordState { beat: 0, ..own }], false, false),
             (Comparison::invitation(own), vec![own], false, true),
         ] {
-            assert_eq!(Comparison::from_wire(from, known.clone(), all, mutual), comparison);
+            assert_eq!(Comparison::from_wire(known.clone(), all, mutual), comparison);
             assert_eq!(comparison.into_news(from), GroupNews::Compare { from, known, all, mutual });
         }
     }

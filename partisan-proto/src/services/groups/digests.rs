@@ -5,11 +5,11 @@
 //! sends only its own, and gets a *digest*: a hash of the versions of all live records. If that equals its
 //! own, the hub has vouched for all of them. Otherwise the client compares in full with all its hubs.
 //!
-//! - A hub compares in full with the other servers of the star, whatever their release, because clients
+//! - A hub compares in full with the other servers of the star, because clients
 //!   carry no heartbeats from one to the other.
 //! - A hub gives no digest while any heartbeat is overdue. If the hubs cannot reach each other, their
 //!   common clients thus carry the heartbeats after all.
-//! - A client with any other neighbor, such as a server before 0.1.5, always compares in full.
+//! - A client with any other neighbor always compares in full.
 //! - The heartbeats that a client knows are old, so they cannot expose an outdated death notice. It
 //!   therefore [believes a notice](super::detector) only if no higher heartbeat follows soon. That is the
 //!   refutation of the node itself, or comes from the full comparison that each new session causes.

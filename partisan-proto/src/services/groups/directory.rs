@@ -56,7 +56,7 @@ pub(super) struct Enlisted {
 }
 
 impl Service {
-    /// The group or cluster name that a server joins to enlist. Group servers of earlier releases
+    /// The group or cluster name that a server joins to enlist. Group servers
     /// replicate both, and hide them from the application.
     fn place_of(self, server: ProcessId) -> Place {
         match self {

@@ -24,13 +24,13 @@ use crate::types::{Duration, Instant, NodeId};
 const GREET_DELAY: Duration = Duration::from_millis(200);
 /// How long a server waits for an invitation before it repeats its search.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(300);
-/// How many servers answer a repeated search, or the greeting of a server before 0.1.3. A server
+/// How many servers answer a repeated search. A server
 /// that catches up asks as many peers for all records.
 pub(super) const MAX_RESPONDERS: usize = 3;
 /// How long a server delays an invitation. Servers that start together learn of each other
 /// meanwhile, so fewer of them take themselves for the successor.
 const INVITATION_DELAY: Duration = Duration::from_millis(50);
-/// How long an unknown peer has to greet. Servers before 0.1.3 take 500 ms.
+/// How long an unknown peer has to greet.
 const GREETING_TIMEOUT: Duration = Duration::from_millis(600);
 /// The minimum interval between comparisons that unsolicited invitations trigger. When a partition
 /// of a full mesh heals, many peers invite at once, and one comparison is enough.
@@ -142,21 +142,9 @@ impl GroupServer {
         state: &RecordState,
         responders: u8,
     ) {
-        if !self.records.has_fresher(state) {
-            self.schedule_answer(cx, state.node, usize::from(responders).min(MAX_RESPONDERS));
-        }
-    }
-
-    /// Treats the greeting of a server before 0.1.3 as a search, because such a server expects an
-    /// answer to it.
-    pub(super) fn on_new_server(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
-        if !self.records.can_gossip(node) {
-            self.schedule_answer(cx, node, MAX_RESPONDERS);
-        }
-    }
-
-    fn schedule_answer(&mut self, cx: &mut ActorContext<'_>, node: NodeId, responders: usize) {
-        if self.is_responder(cx.me().node, node, responders) {
+        let node = state.node;
+        let responders = usize::from(responders).min(MAX_RESPONDERS);
+        if !self.records.has_fresher(state) && self.is_responder(cx.me().node, node, responders) {
             self.schedule(cx, INVITATION_DELAY, Task::AnswerSearch(node, responders));
         }
     }
@@ -215,7 +203,7 @@ impl GroupServer {
     }
 
     /// Invites a server to request all records from this one. The invitation carries a new
-    /// heartbeat, so that a server before 0.1.3 finds itself behind and reacts in the same way.
+    /// heartbeat, in case that server has declared this one dead.
     pub(super) fn invite(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         if let Some(own) = self.raise_heartbeat(cx) {
             Self::send(cx, node, Comparison::invitation(own).into_news(own.node).write());

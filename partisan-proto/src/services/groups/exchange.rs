@@ -123,13 +123,13 @@ impl GroupServer {
             GroupNews::Record(part) => self.on_record(cx, part),
             GroupNews::Lost(lost) => self.on_death_notice(cx, Notice::from_wire(lost)),
             GroupNews::Compare { from, known, all, mutual } => {
-                self.on_comparison(cx, from, Comparison::from_wire(from, known, all, mutual));
+                self.on_comparison(cx, from, Comparison::from_wire(known, all, mutual));
             }
             GroupNews::Answer { from, parts, more } => self.on_answer(cx, from, parts, more),
         }
     }
 
-    /// Broadcasts a message that servers of all releases can read.
+    /// Broadcasts news of a record.
     pub(super) fn broadcast(
         &self,
         cx: &mut ActorContext<'_>,
@@ -139,7 +139,7 @@ impl GroupServer {
         self.broadcast_to(cx, GROUP_HANDLER, news.write(), spread.key());
     }
 
-    /// Broadcasts a message that only servers since 0.1.3 receive.
+    /// Broadcasts a message that is not a [`GroupNews`].
     pub(super) fn broadcast_extension(
         &self,
         cx: &mut ActorContext<'_>,
@@ -251,15 +251,11 @@ impl GroupServer {
     fn on_record(&mut self, cx: &mut ActorContext<'_>, part: RecordPart) {
         let state = part.state;
         let node = state.node;
-        let is_new = self.records.state(node).is_none_or(|known| known.server < part.state.server);
         let has_changes = !part.changes.is_empty();
 
         self.apply(cx, part);
         self.replicate(cx, replication::Input::Broadcast { owner: node, has_changes });
         self.detect(cx, Input::Heartbeat(state));
-        if is_new {
-            self.on_new_server(cx, node);
-        }
     }
 
     /// Handles another node's view of this node's record. A replica from before a restart may
@@ -317,7 +313,7 @@ impl GroupServer {
         }
     }
 
-    /// Begins a comparison, in the compact form if the node's release supports it.
+    /// Begins a comparison, in the compact form unless the node's record is still to arrive.
     fn compare_with(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         match self.records.can_gossip(node) {
             true => self.exchange_heartbeats(cx, node),

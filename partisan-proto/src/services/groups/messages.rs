@@ -3,8 +3,7 @@
 //!
 //! A server *announces* a capability by registering a reserved cluster name. The name contains the
 //! node's identifier, so no other node competes for it. It travels in the same record as the node's
-//! members, so a server that knows a member also knows the capabilities of its node. Nodes of 0.1.1
-//! replicate these names like any others, and announce nothing.
+//! members, so a server that knows a member also knows the capabilities of its node.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -30,7 +29,7 @@ const GOSSIP_SUFFIX: &str = ".all";
 /// A message to a group server. Variants are appended, and never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum MemberMessage {
-    /// The sender wants the values of the receiver's members.
+    /// The sender wants the values of the receiver's members. Only a server of 0.1.12 sends this.
     AskValues(ValuesRequest),
     /// The answer: the values that were set after `asked.after`, up to the change `last`.
     Values { asked: ValuesRequest, last: u64, values: Vec<MemberValue> },
@@ -51,7 +50,7 @@ pub(super) enum MemberMessage {
     /// The sender wants the values of these nodes.
     AskValuesOf(Vec<(NodeId, ValuesRequest)>),
     /// The answer, which covers only the nodes for which the sender has newer values. If there are none, it
-    /// lists the first node of the request without values. Servers before 0.1.12 then send no answer.
+    /// lists the first node of the request without values.
     ValuesOf(Vec<NodeValues>),
     /// A broadcast of the sender's values.
     NewValues(NodeValues),
@@ -63,8 +62,7 @@ pub(super) enum MemberMessage {
     AskDigest(RecordState),
     /// The answer: the hub's own state, and a hash of all records unless a heartbeat is overdue.
     Digest { state: RecordState, digest: Option<u64> },
-    /// The nodes that have a witness, in a [roll call](super::roll_call). Servers before 0.1.9 ignore this
-    /// and the following variants.
+    /// The nodes that have a witness, in a [roll call](super::roll_call).
     Present { ticks_left: u8, names: Vec<ShortId> },
     /// The sender is catching up, and wants to keep dead nodes out of its roster.
     AskDeparted,
@@ -78,7 +76,7 @@ pub(super) struct NodeValues {
     pub(super) node: NodeId,
     pub(super) asked: ValuesRequest,
     pub(super) last: u64,
-    /// Each value with its number. That is zero in the answer of a server of 0.1.2.
+    /// Each value with its number.
     pub(super) values: Vec<(u64, MemberValue)>,
 }
 
@@ -104,7 +102,7 @@ pub(super) struct MemberValue {
 }
 
 impl NodeValues {
-    /// The answer for a server of 0.1.2.
+    /// The answer to a [`MemberMessage::AskValues`].
     pub(super) fn without_numbers(self) -> MemberMessage {
         let values = self.values.into_iter().map(|(_, value)| value).collect();
         MemberMessage::Values { asked: self.asked, last: self.last, values }
@@ -129,7 +127,7 @@ impl RecordPart {
 }
 
 /// The first entry of a part that omits expired tombstones, with the version of the newest one. It is numbered zero,
-/// which no change is, so servers before 0.1.10 skip it.
+/// which no change is.
 pub(super) fn expiry_entry(expired_version: u64) -> (u64, RecordChange) {
     (0, RecordChange { place: name(EXPIRY_NAME), process: Serial(expired_version), joined: false })
 }
@@ -169,7 +167,7 @@ pub(super) fn hub_name(node: NodeId) -> Place {
     name(&format!("{OFFERS_PREFIX}{node}{HUB_SUFFIX}"))
 }
 
-/// Announces a router of keyed servers. It has a prefix that released servers already reserve.
+/// Announces a router of keyed servers. It has a prefix that all servers reserve.
 pub(super) fn router_name(router: ProcessId) -> Place {
     name(&format!("{OFFERS_PREFIX}{}.{}{ROUTER_SUFFIX}", router.node, router.serial.0))
 }

@@ -91,7 +91,7 @@
 //! - A node that is not a participant has no participant as a neighbor, or fails to list its links within 3 s,
 //!   three times in a row.
 //! - Under a static or custom manager, only one participant remains.
-//! - The dead node ran a release before 0.1.3, or was a client that died while no server of its star ran.
+//! - The dead node was a client that died while no server of its star ran.
 //! - The dead node had been absent from a roll call in the minute before, and had then proved alive.
 //!
 //! **Cluster names favor availability over consistency.** A registration succeeds unless the local
@@ -120,11 +120,6 @@
 //!
 //! **The roster.** With [`Config::roster`](crate::Config::roster), the server also lists all live nodes
 //! that have it on: see [`RosterEntry`] and [`Endpoint::roster`](crate::Endpoint::roster).
-//!
-//! **Mixed clusters.** Nodes of 0.1.1 share members and names, but no values, and each of their
-//! members needs its own copy of a group message. Nodes before 0.1.3 do not keep the library's
-//! names apart. They also broadcast whenever a session begins or ends, and fetch missing changes
-//! from each owner.
 //!
 //! # Names, and limits on each node
 //!
@@ -162,7 +157,7 @@
 //! before they dial again. So for that long after its own start, a server suspects no absent node that
 //! has not connected to it yet. It assumes that the clients have the same setting.
 //!
-//! A *participant* runs a group server of 0.1.9 or later, and is no client of a star. It asks each
+//! A *participant* runs a group server, and is no client of a star. It asks each
 //! neighbor that is not one for its [links](crate::driver::built_in::BROADCAST_TREE),
 //! to rule out live nodes behind it.
 //!

@@ -1,7 +1,7 @@
 //! The five kinds of death notice.
 //!
 //! All travel as [`GroupNews::Lost`], which is frozen and has no field for the kind. So each kind
-//! is encoded in values of the heartbeat and the version that earlier releases handle correctly:
+//! is encoded in values of the heartbeat and the version:
 //!
 //! | Kind | `beat` | `version` |
 //! |---|---|---|
@@ -11,8 +11,7 @@
 //! | [`Notice::Unwitnessed`] | 0 | 0 |
 //! | [`Notice::Farewell`] | any | `u64::MAX` |
 //!
-//! Heartbeats begin at one, so no release believes a notice with the heartbeat zero. Earlier
-//! releases ignore the version in a notice about another node.
+//! Heartbeats begin at one, so no server believes a notice with the heartbeat zero.
 
 use super::{GroupNews, RecordState};
 

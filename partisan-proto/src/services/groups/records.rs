@@ -511,8 +511,8 @@ impl Records {
         self.by_node.get(&state.node).is_some_and(|it| !is_no_fresher(&it.state, state))
     }
 
-    /// Whether a node's server has announced that it gossips the values of others, as all do since
-    /// 0.1.3.
+    /// Whether a node's server has announced that it gossips the values of others. Each does so in
+    /// the first change of its record, so this is false only until that has arrived.
     pub(super) fn can_gossip(&self, node: NodeId) -> bool {
         let Some(record) = self.by_node.get(&node).filter(|it| !it.is_dead) else { return false };
         record.could_gossip

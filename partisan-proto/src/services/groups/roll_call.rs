@@ -11,7 +11,7 @@
 //! - Bulk data can delay both a name and a refutation by any time. So each server probes its partners, and one
 //!   late answer voids the call for all. It is repeated while any node is absent. A partner whose session
 //!   times out during the call voids nothing, if this server is a hub or has heard from another peer.
-//! - Nodes before 0.1.9 and those without a group server take no part, so live nodes behind them would be
+//! - Nodes without a group server take no part, so live nodes behind them would be
 //!   absent. A server therefore asks such a *silent* peer for its neighbors. Their names spread as *required*, and
 //!   the call is void unless they are all present.
 //! - A static or custom overlay can be too long for the names to cross it. There, a server names its partners as

@@ -19,9 +19,7 @@ use super::exchange::{BATCH_DELAY, COMPARE_INTERVAL, Task};
 use super::first_reads::{FirstReads, Read};
 use super::followers::Followers;
 use super::lost_peers::LostPeers;
-use super::messages::{
-    GroupDigest, MemberMessage, NodeValues, forwarder_name, gossip_name, offers_name,
-};
+use super::messages::{GroupDigest, MemberMessage, forwarder_name, gossip_name, offers_name};
 use super::notice::Notice;
 use super::probes::Probes;
 use super::reading::Sizes;
@@ -261,11 +259,8 @@ impl GroupServer {
             MemberMessage::AskDeparted => {
                 self.replicate(cx, replication::Input::Request(from, Request::Departed));
             }
-            MemberMessage::Values { asked, last, values } => {
-                let values = values.into_iter().map(|value| (0, value)).collect();
-                let values = vec![NodeValues { node: from, asked, last, values }];
-                self.replicate(cx, replication::Input::Values(from, values));
-            }
+            // This server never sends the request that it answers.
+            MemberMessage::Values { .. } => {}
             MemberMessage::ValuesOf(values) => {
                 self.replicate(cx, replication::Input::Values(from, values))
             }

@@ -1,7 +1,6 @@
 //! Replication of presence values.
 //!
-//! Each node replicates a versioned *record* of its group members. Values travel separately, because
-//! nodes of 0.1.1 must be able to replicate the record:
+//! Each node replicates a versioned *record* of its group members. Values travel separately:
 //!
 //! 1. For each new value, the owner registers the marker [`values_name`] in its record again. The
 //!    version of that change becomes the value's sequence number.
@@ -10,9 +9,6 @@
 //!    missing ones: see [`replication`](super::replication).
 //!
 //! A value is only ever removed together with its member, so a late message cannot bring it back.
-//!
-//! Servers of 0.1.2 neither broadcast nor number their values. Other servers fetch values directly
-//! from them, and they fetch directly from each owner.
 
 use alloc::vec::Vec;
 
@@ -33,7 +29,7 @@ pub(super) type Member = (ProcessName, ProcessId);
 /// The values of the members of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct Values {
-    /// Each value with its sequence number. The number is zero for a value from a server of 0.1.2.
+    /// Each value with its sequence number.
     by_member: OrderedMap<Member, (Value, u64)>,
     /// The members by their node and the number of their value.
     by_number: OrderedMap<(NodeId, u64), Member>,
@@ -83,10 +79,8 @@ impl Values {
 
     fn insert(&mut self, member: Member, value: Value, number: u64) {
         self.remove(&member);
-        if number > 0 {
-            let (_, process) = member;
-            self.by_number.insert((process.node, number), member.clone());
-        }
+        let (_, process) = member;
+        self.by_number.insert((process.node, number), member.clone());
         self.by_member.insert(member, (value, number));
     }
 
@@ -134,9 +128,9 @@ impl Values {
         all: Vec<(NodeId, ValuesRequest)>,
     ) -> Vec<NodeValues> {
         let mut bytes = 0;
-        let numbered = all.into_iter().filter(|(node, _)| records.can_gossip(*node));
-        let answers =
-            numbered.filter_map(|(node, asked)| self.answer(records, node, asked, &mut bytes));
+        let answers = all
+            .into_iter()
+            .filter_map(|(node, asked)| self.answer(records, node, asked, &mut bytes));
         answers.filter(|answer| answer.last > answer.asked.after).collect()
     }
 
@@ -181,11 +175,7 @@ impl Values {
         // Cap the number at the replica's version, so that a corrupt one cannot hide later values.
         let last = last.min(missing.known);
 
-        // An update may overlap what has arrived only if its values are numbered. An unnumbered
-        // value could overwrite a newer one.
-        let has_numbers = values.iter().all(|(number, _)| *number > 0);
-        let is_contiguous =
-            asked.after == missing.after || (has_numbers && asked.after < missing.after);
+        let is_contiguous = asked.after <= missing.after;
         // The owner may have restarted, or the values may have overtaken the joins of their members.
         let matches_replica = asked.server == missing.server && asked.known <= missing.known;
         let is_duplicate = last <= missing.after;
@@ -197,7 +187,7 @@ impl Values {
         let mut changed = Vec::new();
         for (number, MemberValue { group, process: serial, joined, value }) in values {
             let process = ProcessId { node, birth: asked.server.birth, serial };
-            let is_new = number == 0 || (missing.after < number && number <= last);
+            let is_new = missing.after < number && number <= last;
             // If the member has left and rejoined meanwhile, this value belongs to its earlier
             // membership.
             if is_new && records.joined_at(Place::Group(group.clone()), process) == Some(joined) {

@@ -130,7 +130,6 @@ fn a_dropped_page_is_repeated_once_with_or_without_a_limit() {
     }
 }
 
-/// A server before 0.1.10 does so once a tombstone has expired.
 #[test]
 #[ignore = "long tier"]
 fn a_peer_that_repeats_its_first_page_does_not_keep_names_waiting() {

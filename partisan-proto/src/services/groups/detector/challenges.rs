@@ -97,8 +97,8 @@ impl Detector {
         }
     }
 
-    /// Sends a heartbeat to each server that would believe a former peer's claim that this node is
-    /// dead.
+    /// Broadcasts a heartbeat if any server would believe a former peer's claim that this node is
+    /// dead. A connected one lets this node refute it first.
     pub(super) fn refute(&mut self, cx: &mut Context<'_>) {
         let is_suspected_by_dead = core::mem::take(&mut self.is_suspected_by_dead);
         let is_open = |(node, suspicion): (&NodeId, &Suspicion)| {
@@ -114,15 +114,7 @@ impl Detector {
                 && self.suspicions.get(&node).is_none_or(Suspicion::is_indirect)
         };
         if cx.records.states().any(|state| is_indirect(state.node)) {
-            return cx.emit(Output::Heartbeat(Heartbeat::Broadcast(Thorough)));
-        }
-
-        // All servers are connected to this one. Only those before 0.1.3 believe such a claim at
-        // once.
-        for &node in cx.topology.peers.keys() {
-            if cx.records.state(node).is_some() && !cx.records.can_gossip(node) {
-                cx.emit(Output::Heartbeat(Heartbeat::ToPeer(node)));
-            }
+            cx.emit(Output::Heartbeat(Heartbeat::Broadcast(Thorough)));
         }
     }
 

@@ -43,9 +43,8 @@
 //! - Rows 3 and 5 include 3 s to repair the broadcast tree, which a client with
 //!   one hub gives only after its own isolation. Any other suspicion replaces them, and a higher
 //!   heartbeat by gossip restarts them at once, without a new repair time.
-//! - Servers before 0.1.3 answer no challenge, and suspect a neighbor that replaces them. So for them
-//!   row 1 has no exception, and rows 2 to 5 and 10 never apply. In rows 9 and 11 they count as
-//!   not connected.
+//! - Until the first change of a node's record has arrived, row 1 has no exception for it, and rows 2 to 5
+//!   and 10 do not apply. In rows 9 and 11 it then counts as not connected.
 //!
 //! [`suspicions`] says how a suspicion begins, [`challenges`] how it is refuted, and [`verdicts`] how it
 //! ends in a death.

@@ -135,7 +135,6 @@ impl Detector {
             }
             return;
         };
-        // A server before 0.1.3 suspects this node even after a replacement, so it takes the path below.
         if cx.topology.is_replacement(reason) && cx.records.can_gossip(node) {
             if had_lanes {
                 cx.emit(Output::ScheduleHeartbeat(RECONNECT_DELAY, Heartbeat::ToAnyNeighbor));
@@ -204,7 +203,7 @@ impl Detector {
         let node = state.node;
         let is_covered = cx.topology.is_connected(node)
             || self.suspicions.get(&node).is_some_and(|known| known.covers(cause));
-        // An isolated node could not send the challenge, and a server before 0.1.3 would not answer.
+        // An isolated node could not send the challenge.
         let can_challenge = !cx.topology.is_isolated() && cx.records.can_gossip(node);
         if node == cx.me || is_covered || !can_challenge {
             return;

@@ -68,8 +68,8 @@ impl Rig {
         rig
     }
 
-    /// Like [`Rig::new`], with a suspect that runs a release before 0.1.3.
-    fn with_old_suspect() -> (Self, RecordState) {
+    /// Like [`Rig::new`], with a suspect that has not announced its gossip.
+    fn with_unannounced_suspect() -> (Self, RecordState) {
         let mut rig = Self::new();
         let old = RecordState { server: ServerRun { term: 1, ..KNOWN.server }, ..KNOWN };
         rig.learn(old, Place::Group(name("room")));
@@ -253,9 +253,9 @@ fn an_absent_node_gets_time_for_repairs_except_from_the_client_of_one_hub() {
 }
 
 #[test]
-fn no_indirect_suspicion_begins_with_a_session_without_a_peer_or_for_an_old_release() {
+fn no_indirect_suspicion_begins_with_a_session_without_a_peer_or_an_announcement() {
     let isolated = Rig { topology: Topology::default(), ..Rig::new() };
-    for mut rig in [Rig::neighbor(), isolated, Rig::with_old_suspect().0] {
+    for mut rig in [Rig::neighbor(), isolated, Rig::with_unannounced_suspect().0] {
         rig.input(Input::Absent(SUSPECT));
         assert_eq!(rig.time_to_death(), None);
         assert_eq!(rig.outputs, []);
@@ -350,13 +350,13 @@ fn a_higher_heartbeat_revives_a_node_unless_a_challenge_has_carried_it() {
 }
 
 #[test]
-fn a_server_before_0_1_3_is_suspected_after_a_replacement_and_gets_no_time_to_refute() {
-    let (mut rig, _) = Rig::with_old_suspect();
+fn an_unannounced_server_is_suspected_after_a_replacement_and_gets_no_time_to_refute() {
+    let (mut rig, _) = Rig::with_unannounced_suspect();
     rig.connect(SUSPECT);
     rig.disconnect(SUSPECT, CloseReason::NotWanted);
     assert_eq!(rig.suspicion_time(), Some(millis(2_000)));
 
-    let (mut rig, old) = Rig::with_old_suspect();
+    let (mut rig, old) = Rig::with_unannounced_suspect();
     rig.connect(SUSPECT);
     rig.notice(Notice::Witnessed(old));
     assert_eq!(rig.time_to_death(), Some(Duration::ZERO));

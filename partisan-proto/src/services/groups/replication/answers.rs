@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use super::fetches::{Answer, Release, Subject};
+use super::fetches::{Answer, Subject};
 use super::gaps::Hint;
 use super::responder::send_death_notices;
 use super::{Context, Output, Replication, Timer};
@@ -33,8 +33,8 @@ impl Replication {
         send_death_notices(cx, from, &states);
 
         let has_new_changes = cx.records.lacks_changes(&states);
-        let answer = Answer::of(cx.me, &parts, has_new_changes);
-        let asked_at = self.fetches.on_answer(cx.now, from, Release::of(cx.records, from), answer);
+        let answer = Answer::of(cx.me, &parts);
+        let asked_at = self.fetches.on_answer(cx.now, from, answer);
 
         // A rewind is meant for a replica that stands still, and would undo the pages of another server.
         let is_stale_rewind = |part: &RecordPart| {
@@ -148,7 +148,7 @@ impl Replication {
                 true => Answer::NoValues(first.node),
                 false => Answer::Values(first.node),
             };
-            self.fetches.on_answer(cx.now, from, Release::of(cx.records, from), answer);
+            self.fetches.on_answer(cx.now, from, answer);
         }
 
         let mut advanced = Vec::new();

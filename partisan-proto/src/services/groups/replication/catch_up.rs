@@ -7,7 +7,7 @@
 //! it the known versions of records, and get the missing changes back.
 //!
 //! Each page with new changes restarts the timeout, so the wait lasts as long as a slow link needs. A
-//! repeated page does not, because a server before 0.1.10 can repeat one forever. While the page after
+//! repeated page does not, because a faulty peer could repeat one forever. While the page after
 //! a new one is outstanding, broadcasts restart the timeout too, because it may be queued behind them.
 
 use alloc::vec;

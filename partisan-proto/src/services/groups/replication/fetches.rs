@@ -10,10 +10,6 @@
 //! - The server that is sending a long record is its *source*. No other server is asked for that data
 //!   until the next page is overdue. The record's owner becomes the source only with its first page, so that
 //!   one that is cut off does not hold up a server that answers.
-//! - Servers of 0.1.1 send no empty answers, and a record shows only whether its server is older than 0.1.3. So
-//!   none of those gets barriers, and a request to one counts as lost after a backoff.
-//!   While the release of a silent server is unknown, the barriers ask it for this node's own
-//!   heartbeat, which every release sends.
 //!
 //! Answers do not name their requests, so each is matched with the oldest request that it fits. After a loss, that
 //! can cost a further barrier, but repeats no data.
@@ -22,7 +18,6 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use crate::services::groups::RecordPart;
-use crate::services::groups::records::Records;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, NodeId};
 
@@ -34,10 +29,6 @@ const MAX_PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// server has been silent.
 const MIN_BARRIER_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_BARRIER_INTERVAL: Duration = Duration::from_secs(2);
-/// The first backoff for a server before 0.1.3.
-const MIN_BACKOFF: Duration = Duration::from_millis(200);
-/// It is shorter than the interval of the periodic comparisons, because they carry heartbeats.
-const MAX_BACKOFF: Duration = Duration::from_secs(8);
 /// After this long without an answer, a request is forgotten.
 pub(super) const REQUEST_TTL: Duration = Duration::from_secs(60);
 
@@ -138,15 +129,9 @@ impl Fetches {
         &mut self,
         now: Instant,
         server: NodeId,
-        release: Release,
         answer: Answer,
     ) -> Option<Instant> {
         let asked = self.by_server.get_mut(&server)?;
-        // A request that only seemed lost has been answered twice, and the next one is still in flight.
-        if answer == Answer::Duplicate && release == Release::Early {
-            return None;
-        }
-
         let position = asked.requests.iter().position(|request| request.fits(answer))?;
         let request = asked.requests.drain(..=position).next_back()?;
         if !matches!(answer, Answer::Empty | Answer::NoValues(_)) {
@@ -154,8 +139,7 @@ impl Fetches {
             if matches!(request.subjects[..], [Subject::Exchange | Subject::All]) {
                 asked.deferred.remove(&Subject::All);
             }
-            asked.answer_time = now.since(request.sent_at) + asked.waited;
-            asked.waited = Duration::ZERO;
+            asked.answer_time = now.since(request.sent_at);
         }
 
         self.sources.retain(|it, (source, _)| *source != server || asked.is_answering(*it));
@@ -176,25 +160,12 @@ impl Fetches {
         self.sources.retain(|_, (source, _)| self.by_server.contains_key(source));
     }
 
-    /// Takes the requests to a server before 0.1.3 for lost if their backoff has passed.
-    pub(super) fn give_up_if_due(&mut self, now: Instant, server: NodeId) {
-        let Some(asked) = self.by_server.get_mut(&server) else { return };
-        let Some(age) = asked.age(now) else { return };
-        if age >= asked.backoff() {
-            asked.waited = (asked.waited + age).min(MAX_BACKOFF);
-            asked.requests.clear();
-            self.sources.retain(|_, (source, _)| *source != server);
-        }
-    }
-
-    /// For how long a server has owed an answer, if it needs a barrier: none follows its last request, or that
-    /// barrier may have been lost.
-    pub(super) fn silence_without_barrier(&self, now: Instant, server: NodeId) -> Option<Duration> {
-        let asked = self.by_server.get(&server)?;
-        let age = asked.age(now)?;
+    /// Whether a server owes an answer, and no barrier follows its last request or that barrier may have been lost.
+    pub(super) fn needs_barrier(&self, now: Instant, server: NodeId) -> bool {
+        let Some(asked) = self.by_server.get(&server) else { return false };
+        let Some((age, last)) = asked.age(now).zip(asked.requests.back()) else { return false };
         let interval = (age / 4).clamp(MIN_BARRIER_INTERVAL, MAX_BARRIER_INTERVAL);
-        let last = asked.requests.back()?;
-        (!last.is_barrier() || now.since(last.sent_at) >= interval).then_some(age)
+        !last.is_barrier() || now.since(last.sent_at) >= interval
     }
 }
 
@@ -230,8 +201,6 @@ pub(super) enum Answer {
     Empty,
     /// Changes or heartbeats.
     Records,
-    /// Only changes that this server already has.
-    Duplicate,
     /// Values, which begin with those of this node.
     Values(NodeId),
     /// No values, in answer to a request that begins with those of this node.
@@ -240,33 +209,9 @@ pub(super) enum Answer {
 
 impl Answer {
     /// Classifies the answer to a comparison of the node `me`.
-    pub(super) fn of(me: NodeId, parts: &[RecordPart], has_new_changes: bool) -> Self {
-        match parts.iter().any(|part| !part.changes.is_empty()) {
-            true if !has_new_changes => Self::Duplicate,
-            false if parts.iter().all(|part| part.state.node == me) => Self::Empty,
-            _ => Self::Records,
-        }
-    }
-}
-
-/// What this server knows about the release of another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Release {
-    /// It is before 0.1.3.
-    Early,
-    Recent,
-    /// Its own record has not arrived.
-    Unknown,
-}
-
-impl Release {
-    pub(super) fn of(records: &Records, server: NodeId) -> Self {
-        match records.state(server) {
-            _ if records.can_gossip(server) => Self::Recent,
-            // The announcement would have been the first change.
-            Some(state) if state.version > 0 => Self::Early,
-            _ => Self::Unknown,
-        }
+    pub(super) fn of(me: NodeId, parts: &[RecordPart]) -> Self {
+        let is_empty = parts.iter().all(|part| part.changes.is_empty() && part.state.node == me);
+        if is_empty { Self::Empty } else { Self::Records }
     }
 }
 
@@ -278,8 +223,6 @@ struct Asked {
     deferred: OrderedSet<Subject>,
     /// How long the last answer took that was not empty.
     answer_time: Duration,
-    /// For how long the requests since then had been unanswered when they were taken for lost.
-    waited: Duration,
 }
 
 impl Asked {
@@ -290,11 +233,6 @@ impl Asked {
     /// The age of the oldest request that is no barrier.
     fn age(&self, now: Instant) -> Option<Duration> {
         self.requests.iter().find(|it| !it.is_barrier()).map(|it| now.since(it.sent_at))
-    }
-
-    /// The age at which a request counts as lost, if no barrier can tell.
-    fn backoff(&self) -> Duration {
-        (MIN_BACKOFF + self.waited).max(3 * self.answer_time).min(MAX_BACKOFF)
     }
 }
 
@@ -318,7 +256,7 @@ impl OpenRequest {
     fn fits(&self, answer: Answer) -> bool {
         match answer {
             Answer::Empty => self.is_barrier() || self.covers(Subject::All),
-            Answer::Records | Answer::Duplicate => self.covers(Subject::All),
+            Answer::Records => self.covers(Subject::All),
             Answer::Values(owner) | Answer::NoValues(owner) => self.covers(Subject::Values(owner)),
         }
     }
@@ -340,7 +278,7 @@ mod tests {
         {
             fetches.on_request(Instant::from_secs(asked), server, vec![Subject::Values(owner)]);
             let now = Instant::from_secs(answered);
-            assert!(fetches.on_answer(now, server, Release::Recent, answer).is_some());
+            assert!(fetches.on_answer(now, server, answer).is_some());
             assert_eq!(fetches.page_timeout(server), Duration::from_secs(12));
         }
     }

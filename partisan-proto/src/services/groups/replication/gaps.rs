@@ -6,7 +6,7 @@
 //!
 //! A server avoids asking an owner through a relay, because the relay may flood the request and every
 //! node may have the same gap. That is only the fallback for when a peer cannot serve the data, because
-//! it runs no group server or one before 0.1.3.
+//! it runs no group server.
 //!
 //! A server whose answer has brought progress is asked for the rest, but not for more changes once it has sent
 //! all that it has. If a record keeps changing, each answer of that server may trail the owner's broadcasts.
@@ -22,7 +22,6 @@ use super::fetches::Subject;
 use super::{Context, Output, Replication, Timer};
 use crate::processes::behaviour::Report;
 use crate::services::groups::RecordState;
-use crate::services::groups::comparison::skipped_record;
 use crate::services::groups::exchange::next_in_turn;
 use crate::services::groups::topology::Topology;
 use crate::types::ordered::OrderedMap;
@@ -36,8 +35,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 const RELAY_EVERY: u32 = 4;
 /// After this many requests without progress, other servers are asked too.
 const MAX_ATTEMPTS_ALONE: u32 = 4;
-/// How long a replica may make no progress before comparisons skip it.
-const SKIP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a replica may make no progress before the server warns.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(60);
 /// A replica that is this many versions behind may get a large answer, so only one server at a time is asked.
@@ -118,14 +115,6 @@ impl Gaps {
         self.by_node.get(&node).is_some_and(|gap| gap.advanced_at > Some(at))
     }
 
-    /// The state to list for a replica in a comparison of all records. A stuck one claims the version that it
-    /// wants, because a server before 0.1.10 would fill each answer with the same page, and omit the later records.
-    pub(super) fn state_to_compare(&self, now: Instant, own: RecordState) -> RecordState {
-        let gap = self.by_node.get(&own.node).filter(|gap| gap.wanted.server == own.server);
-        let stuck = gap.filter(|gap| gap.is_stuck(now, SKIP_TIMEOUT));
-        stuck.map_or(own, |gap| skipped_record(own, gap.wanted.version))
-    }
-
     pub(super) fn owners(&self) -> impl Iterator<Item = NodeId> {
         self.by_node.keys().copied()
     }
@@ -158,7 +147,7 @@ impl Gaps {
     fn warn_if_stuck(&mut self, cx: &Context<'_>) -> Option<Report> {
         let has_warned = self.by_node.values().any(|gap| gap.is_overdue);
         for gap in self.by_node.values_mut() {
-            gap.is_overdue |= gap.is_stuck(cx.now, WARNING_TIMEOUT);
+            gap.is_overdue |= gap.is_stuck(cx.now);
         }
         if has_warned { None } else { self.lag_report(cx.topology) }
     }
@@ -204,9 +193,9 @@ impl Gap {
         (MIN_BACKOFF + (MIN_BACKOFF / 2).saturating_mul(self.attempts)).min(MAX_BACKOFF)
     }
 
-    /// Whether requests have brought nothing for this long. The time alone could be a pause of this node.
-    fn is_stuck(&self, now: Instant, span: Duration) -> bool {
-        self.attempts > MAX_ATTEMPTS_ALONE && now.since(self.progress_at) >= span
+    /// Whether requests have brought nothing for [`WARNING_TIMEOUT`]. The time alone could be a pause of this node.
+    fn is_stuck(&self, now: Instant) -> bool {
+        self.attempts > MAX_ATTEMPTS_ALONE && now.since(self.progress_at) >= WARNING_TIMEOUT
     }
 
     /// Chooses the server for the next request: the first of these rules that names one.
@@ -220,13 +209,6 @@ impl Gap {
         let owner = self.wanted.node;
         let is_connected = |node: &NodeId| cx.topology.is_settled(cx.now, *node);
         let lacks_changes = subject == Subject::Changes(owner);
-
-        // The owner, if nobody else has the data. It is asked rarely if that takes a relay.
-        let only_owner =
-            (is_connected(&owner) || self.attempts.is_multiple_of(RELAY_EVERY)).then_some(owner);
-        if !lacks_changes && !cx.records.can_gossip(owner) {
-            return only_owner;
-        }
 
         // The server that has just shown progress, unless it has no more changes and a neighbor may.
         let is_spent = |hint: &Hint| hint.is_exhausted && lacks_changes && neighbor.is_some();
@@ -245,7 +227,10 @@ impl Gap {
         // The next neighbor. The data may be stuck behind a peer that cannot gossip, so try the owner now and then.
         match (neighbor, has_peer_without_gossip) {
             (Some(_), true) if self.attempts % RELAY_EVERY == 1 => Some(owner),
-            (None, true) => only_owner,
+            // The owner is asked rarely if that takes a relay.
+            (None, true) => {
+                (is_connected(&owner) || self.attempts.is_multiple_of(RELAY_EVERY)).then_some(owner)
+            }
             _ => neighbor,
         }
     }
@@ -257,7 +242,7 @@ struct Candidates {
     hint: Option<Hint>,
     /// The neighbor whose turn it is.
     neighbor: Option<NodeId>,
-    /// Whether a peer runs no group server, or one before 0.1.3.
+    /// Whether a peer runs no group server, or its record has not arrived.
     has_peer_without_gossip: bool,
 }
 
@@ -270,8 +255,7 @@ impl Replication {
         }
 
         // Values are broadcast right after their changes, so they are probably still in flight.
-        let expects_more = !is_behind && cx.records.can_gossip(state.node);
-        let due = if expects_more { cx.now + MIN_BACKOFF } else { cx.now };
+        let due = if is_behind { cx.now } else { cx.now + MIN_BACKOFF };
         let gap = self.gaps.by_node.entry(state.node).or_insert(Gap::new(cx.now, state, due));
         if (state.server, state.version) > (gap.wanted.server, gap.wanted.version) {
             gap.wanted = state;
@@ -303,7 +287,7 @@ impl Replication {
         let mut by_server = OrderedMap::<NodeId, Vec<Subject>>::new();
         let can_gossip = |node: &NodeId| cx.records.can_gossip(*node);
         let hint = hint.filter(|hint| can_gossip(&hint.server));
-        // Until its greeting a server may not know which releases its peers run, and would relay
+        // Until its greeting a server may not know which of its peers run one, and would relay
         // needlessly.
         if due.is_empty() || (hint.is_none() && cx.is_greeting_pending) {
             return by_server;

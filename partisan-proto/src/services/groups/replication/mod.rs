@@ -31,7 +31,6 @@
 //! - The turn stays with a connected owner, or with the server that is sending the changes, for five attempts. After
 //!   that, a neighbor gets every second one. Without such a server, the neighbors always take turns.
 //! - If the gap may fill a page, the server of row 2 is the source from the start, unless it is the owner.
-//! - Servers before 0.1.3 get no barriers. For them, row 8 follows after a growing backoff of 0.2 to 8 s.
 //! - An answer does not revive a node that was declared dead within the last 2 s, unless that node is connected or
 //!   this server is catching up.
 //! - After a minute without progress, the machine [warns](Output::Warn).
@@ -62,7 +61,6 @@ mod fetches;
 mod gaps;
 mod requests;
 mod responder;
-mod sent_pages;
 #[cfg(test)]
 mod tests;
 mod transfers;
@@ -77,10 +75,10 @@ use self::catch_up::CatchUp;
 pub use self::catch_up::NAME_PATIENCE;
 pub(super) use self::catch_up::catch_up_timeout;
 use self::fetches::Fetches;
-use self::gaps::{Gaps, Hint};
-use self::responder::Responder;
 #[cfg(test)]
-pub(super) use self::{fetches::MIN_PAGE_TIMEOUT, transfers::Transfers};
+pub(super) use self::fetches::MIN_PAGE_TIMEOUT;
+use self::gaps::{Gaps, Hint};
+pub(super) use self::transfers::Transfers;
 use super::RecordPart;
 use super::comparison::Comparison;
 use super::messages::{MemberMessage, NodeValues, ValuesRequest};
@@ -114,7 +112,8 @@ pub(super) struct Replication {
     fetches: Fetches,
     /// `Some` between [`Input::Answer`] and [`Input::AnswerApplied`].
     answer: Option<OpenAnswer>,
-    responder: Responder,
+    /// The snapshots that this server is sending.
+    transfers: Transfers,
     /// The timers that are set and have not fired.
     timers: OrderedSet<Timer>,
 }
@@ -149,7 +148,7 @@ impl Replication {
             Input::Timer(timer) => self.on_timer(cx, timer),
             Input::Expire => {
                 self.fetches.expire(cx.now);
-                self.responder.expire(cx.now);
+                self.transfers.expire(cx.now);
             }
             Input::Idle => self.end_catch_up_if_over(cx),
         }
@@ -181,12 +180,11 @@ impl Replication {
 
     /// For each record that is being sent, the version after which its tombstones must not expire.
     pub(super) fn needed_tombstones(&self, now: Instant) -> OrderedMap<NodeId, u64> {
-        self.responder.needed_tombstones(now)
+        self.transfers.needed_tombstones(now)
     }
 
     fn on_session_began(&mut self, cx: &Context<'_>, node: NodeId) {
         self.fetches.forget(node);
-        self.responder.forget(node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.await_peer(cx.now, node);
         }
@@ -194,7 +192,6 @@ impl Replication {
 
     fn on_session_ended(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.fetches.forget(node);
-        self.responder.forget(node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);
         }
@@ -307,7 +304,7 @@ pub(super) enum Input {
 pub(super) enum Output {
     /// Send a request to a server.
     Request(NodeId, Request, Route),
-    /// Send an answer to a server. It is encoded already, because its size decides how soon it may be repeated.
+    /// Send an answer to a server.
     Answer(NodeId, Bytes),
     /// Tell a server that a node which it has listed is dead.
     Notice(NodeId, Notice),
@@ -333,7 +330,7 @@ pub(super) enum Request {
     Compare(Comparison),
     /// The values of these owners.
     Values(Vec<(NodeId, ValuesRequest)>),
-    /// The receiver's own values, in the form of 0.1.2.
+    /// The receiver's own values. Only a server of 0.1.12 sends this, while it lacks the receiver's record.
     OwnValues(ValuesRequest),
     /// The nodes that have recently departed, which a new roster must not list.
     Departed,

@@ -7,16 +7,13 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::fetches::{Release, Subject};
+use super::fetches::Subject;
 use super::{Context, Output, Replication, Request, Route, Timer};
 use crate::services::groups::comparison::{Comparison, Kind};
-use crate::services::groups::messages::ValuesRequest;
 use crate::types::{Duration, NodeId};
 
 /// How often a request for all records checks whether another server is still sending pages.
 const RESUME_INTERVAL: Duration = Duration::from_millis(200);
-/// After this long without an answer, a server of an unknown release may be one that ignores empty barriers.
-const EMPTY_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of owners in one request about values.
 const MAX_OWNERS: usize = 256;
 
@@ -77,7 +74,8 @@ impl Replication {
             self.send_partial(cx, server, &records);
         }
         for owners in values.chunks(MAX_OWNERS) {
-            self.send_for_values(cx, server, owners);
+            let subjects = owners.iter().map(|(owner, _)| Subject::Values(*owner)).collect();
+            self.send(cx, server, subjects, Request::Values(owners.to_vec()), Route::Any);
         }
 
         let records = records.into_iter().map(|owner| (owner, Subject::Changes(owner)));
@@ -115,27 +113,14 @@ impl Replication {
         server: NodeId,
         subject: Subject,
     ) -> Admission {
-        if Release::of(cx.records, server) == Release::Early {
-            self.fetches.give_up_if_due(cx.now, server);
-        }
         let Some(busy) = self.fetches.busy_server(cx.now, server, subject) else {
             return Admission::Granted;
         };
 
-        if let Some(silence) = self.fetches.silence_without_barrier(cx.now, busy) {
-            self.send_barrier(cx, busy, silence);
+        if self.fetches.needs_barrier(cx.now, busy) {
+            self.send(cx, busy, vec![], Request::Compare(Comparison::barrier()), Route::Any);
         }
         if busy == server { Admission::AwaitsAnswer } else { Admission::AwaitsSource }
-    }
-
-    fn send_barrier(&mut self, cx: &mut Context<'_>, server: NodeId, silence: Duration) {
-        let echo = match Release::of(cx.records, server) {
-            Release::Early => return,
-            Release::Unknown if silence >= EMPTY_BARRIER_TIMEOUT => cx.records.state(cx.me),
-            _ => None,
-        };
-        let barrier = echo.map_or_else(Comparison::barrier, Comparison::echo_barrier);
-        self.send(cx, server, vec![], Request::Compare(barrier), Route::Any);
     }
 
     /// Sends a comparison of all records, which also serves for those that were deferred.
@@ -144,7 +129,7 @@ impl Replication {
         let is_mutual =
             self.fetches.cancel(server, Subject::Exchange) || subject == Subject::Exchange;
         let kind = if is_mutual { Kind::Exchange } else { Kind::All };
-        let known = cx.records.states().map(|it| self.gaps.state_to_compare(cx.now, it)).collect();
+        let known = cx.records.states().collect();
 
         let mut comparison = Comparison { kind, known };
         if self.is_catching_up() || self.fetches.has_open_barrier(server) {
@@ -164,21 +149,6 @@ impl Replication {
         let known = owners.iter().filter_map(|owner| cx.records.state(*owner)).collect();
         let request = Request::Compare(Comparison { kind: Kind::Partial, known });
         let subjects = owners.iter().copied().map(Subject::Changes).collect();
-        self.send(cx, server, subjects, request, Route::Any);
-    }
-
-    /// Sends a request for values. A server before 0.1.3 gets it in the form that it can read.
-    fn send_for_values(
-        &mut self,
-        cx: &mut Context<'_>,
-        server: NodeId,
-        owners: &[(NodeId, ValuesRequest)],
-    ) {
-        let request = match owners {
-            [(_, asked)] if !cx.records.can_gossip(server) => Request::OwnValues(*asked),
-            _ => Request::Values(owners.to_vec()),
-        };
-        let subjects = owners.iter().map(|(owner, _)| Subject::Values(*owner)).collect();
         self.send(cx, server, subjects, request, Route::Any);
     }
 

@@ -10,6 +10,7 @@ use crate::Config;
 use crate::connections::tests::net::spec;
 use crate::processes::envelope::as_cast;
 use crate::processes::testing::{name, process};
+use crate::services::groups::comparison::Kind;
 use crate::services::groups::exchange::COMPARE_INTERVAL;
 use crate::services::groups::messages::gossip_name;
 use crate::services::groups::records::{Change, MAX_CHANGES, TOMBSTONE_TTL};
@@ -392,7 +393,7 @@ impl<'a> Cluster<'a> {
         let is_first_poll = route == Route::Direct;
         let Some(link) = self.links.get_mut(&(from, to)) else { return };
         self.coverage.barriers +=
-            usize::from(matches!(request, Request::Compare(it) if it.kind.is_barrier()));
+            usize::from(matches!(request, Request::Compare(it) if it.kind == Kind::Barrier));
         for page in pages {
             let open = link.open.insert(page, (number, self.now));
             let age = open.map(|(_, at)| self.now.since(at));

@@ -1,8 +1,8 @@
 //! The roster: all live nodes that have [`Config::roster`](crate::Config::roster) on, with their tags.
 //!
 //! It has no protocol or failure detector of its own. Each such node's group server joins a hidden
-//! group, with the node's name, addresses and tags as its presence value. So servers of all releases
-//! since 0.1.3 replicate the entries, and the [detector](super::detector) removes those of dead nodes.
+//! group, with the node's name, addresses and tags as its presence value. So all group servers
+//! replicate the entries, and the [detector](super::detector) removes those of dead nodes.
 //!
 //! A node has *left* if its server has left that group, which it does before the node leaves its
 //! cluster, or if the notice of its death is a [farewell](super::notice::Notice::Farewell). Otherwise it has

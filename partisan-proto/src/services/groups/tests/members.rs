@@ -79,14 +79,7 @@ impl Replica {
         }
     }
 
-    /// Fetches values as from a server of 0.1.2, whose reply has no sequence numbers.
-    fn ask(&self, owner: &Self) -> Option<NodeValues> {
-        let mut answer = self.ask_neighbor(owner)?;
-        answer.values.iter_mut().for_each(|(number, _)| *number = 0);
-        Some(answer)
-    }
-
-    fn ask_neighbor(&self, neighbor: &Self) -> Option<NodeValues> {
+    fn ask(&self, neighbor: &Self) -> Option<NodeValues> {
         let owner = NodeId::from_u64(1);
         neighbor.values.answer(
             &neighbor.records,
@@ -167,12 +160,11 @@ fn a_value_is_fetched_once_and_only_for_a_known_member() {
     other.learn_members(&owner);
 
     // `other` has not learned of member 8 when it fetches the values.
-    owner.set(7, "new");
     owner.set(8, "later");
 
     let answer = other.ask(&owner);
     other.apply(answer);
-    assert_eq!(other.values(), [(7, "new".into())]);
+    assert_eq!(other.values(), [(7, "old".into())]);
     assert_eq!(other.ask(&owner), None, "its record shows nothing newer");
 
     other.learn_members(&owner);
@@ -245,20 +237,20 @@ fn a_neighbor_forwards_values_and_a_stale_one_never_overwrites_a_newer_one() {
     owner.set(7, "old");
     owner.set(8, "stays");
     behind.learn_members(&owner);
-    behind.apply(behind.ask_neighbor(&owner));
+    behind.apply(behind.ask(&owner));
 
     // `behind` misses this change, so its reply is stale.
     owner.set(7, "new");
     other.learn_members(&owner);
-    let old = other.ask_neighbor(&behind);
-    let new = other.ask_neighbor(&owner);
+    let old = other.ask(&behind);
+    let new = other.ask(&owner);
     other.apply(old.clone());
     assert_eq!(other.values(), behind.values());
 
     // The stale reply arrives once more, after the fresh one.
     other.apply(new);
     other.apply(old);
-    assert_eq!((other.values(), other.ask_neighbor(&owner)), (owner.values(), None));
+    assert_eq!((other.values(), other.ask(&owner)), (owner.values(), None));
 }
 
 #[test]

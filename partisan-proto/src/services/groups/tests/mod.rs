@@ -1,7 +1,6 @@
 //! Tests of the records and of one server. The simulator tests many servers with faults.
 
 mod choices;
-mod earlier;
 mod members;
 mod names;
 mod outages;

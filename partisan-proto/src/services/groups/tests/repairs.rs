@@ -128,7 +128,6 @@ fn neighbors_that_say_that_they_lack_the_values_take_turns_without_barriers() {
     assert!(asked[0] != asked[1] && asked[0] == asked[2], "{asked:?}");
 }
 
-/// Servers before 0.1.12 answer only the barrier.
 #[test]
 fn a_neighbor_keeps_its_turn_while_another_is_silent() {
     let mut server = connected(&NEIGHBORS);

@@ -194,34 +194,6 @@ fn missing_changes_and_values_are_requested_again_only_after_the_answer_to_a_bar
 }
 
 #[test]
-fn a_server_that_answers_no_barriers_is_asked_again_after_a_growing_backoff() {
-    let mut early = Peer::new(OWNER, owner(PAGE));
-    let mut server = settled();
-    early.greet(&mut server);
-
-    let counts = [1, 2, 2].map(|seconds| {
-        run(&mut server, seconds * SECOND, &mut [&mut early]);
-        early.comparisons()
-    });
-    assert_eq!((counts, early.barriers()), ([3, 4, 5], 0));
-}
-
-/// A server of 0.1.1 sends no empty answers.
-#[test]
-fn a_silent_server_of_an_unknown_release_gets_a_barrier_that_every_release_answers() {
-    let mut early = Peer::new(OWNER, owner(PAGE));
-    let mut server = joined(&[5]);
-    let own = server.actor().engine().server().records.since(server.me().node, 0).unwrap();
-    early.records.apply(at(0), own);
-    run(&mut server, millis(1_500), &mut [&mut early]);
-
-    early.requests.retain(|request @ (known, _)| is_barrier(request) && !known.is_empty());
-    early.answer_all(&mut server);
-    run(&mut server, millis(20), &mut [&mut early]);
-    assert_eq!(early.comparisons(), 1);
-}
-
-#[test]
 fn a_new_session_is_asked_at_once_and_a_silent_peer_after_a_minute() {
     for is_reconnected in [true, false] {
         let mut owner = Peer::owner(2);
@@ -328,7 +300,7 @@ fn broadcasts_keep_names_waiting_only_while_a_page_may_be_queued_behind_them() {
     }
 }
 
-/// The first page of a server before 0.1.10 ends later each time that one of its members leaves.
+/// The first page ends later each time that one of its members leaves.
 #[test]
 fn a_repeated_page_does_not_keep_names_waiting_even_with_a_new_member_in_it() {
     let mut owner = owner(2 * PAGE);
@@ -347,54 +319,43 @@ fn a_repeated_page_does_not_keep_names_waiting_even_with_a_new_member_in_it() {
     assert!(server.take_reply(lookup).is_some());
 }
 
-/// A server with a page of changes and one of values, and a request for each.
-fn responder() -> (Server, [Bytes; 2]) {
+/// Returns the answer of a server with one value to a request of [`OTHER`], which is built from its state.
+fn answer_to(request: impl FnOnce(RecordState) -> Bytes) -> Bytes {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
-    let me = server.me();
-    for serial in 0..400 {
-        let member = ProcessId { serial: Serial(1_000 + serial), ..me };
-        let join = MemberRequest::Join(name("a-long-name"), member, Value::new("value").unwrap());
-        server.request(ServerRef::<MemberProtocol>::write_call(&join.into()).unwrap());
-    }
+    let join = MemberRequest::Join(name("a"), server.other(), Value::new("ann").unwrap());
+    server.request(ServerRef::<MemberProtocol>::write_call(&join.into()).unwrap());
     server.run();
-
-    let own = server.actor().engine().server().records.state(me.node).unwrap();
-    let changes = GroupNews::Compare { from: OTHER, known: vec![], all: true, mutual: false };
-    let asked = ValuesRequest { server: own.server, known: own.version, after: 0 };
-    (server, [changes.write(), MemberMessage::AskValuesOf(vec![(me.node, asked)]).write()])
-}
-
-fn is_answered(server: &mut Server, request: &Bytes) -> bool {
+    server.message(GroupNews::Record(records(9).since(OTHER, 0).unwrap()).write());
+    server.run();
     server.take_effects();
-    server.put(Input::Message {
-        from: OTHER,
-        channel: ChannelId::DEFAULT,
-        payload: request.clone(),
-    });
+
+    let own = server.actor().engine().server().records.state(server.me().node).unwrap();
+    server.put(Input::Message { from: OTHER, channel: ChannelId::DEFAULT, payload: request(own) });
     server.run();
-    server.take_effects().iter().any(|it| matches!(it, Effect::Send(send) if send.to == OTHER))
+    let answer = server.take_effects().into_iter().find_map(|effect| match effect {
+        Effect::Send(send) if send.to == OTHER => Some(send.payload),
+        _ => None,
+    });
+    answer.expect("the server answers")
 }
 
 #[test]
-fn a_requester_without_barriers_gets_the_same_page_ever_more_rarely() {
-    let (mut server, requests) = responder();
-    for request in requests {
-        let answered = (0..32).filter(|_| {
-            server.advance(SECOND / 2);
-            is_answered(&mut server, &request)
-        });
-        assert_eq!(Vec::from_iter(answered), [0, 2, 6, 14, 30]);
-    }
+fn the_request_of_0_1_12_for_the_values_of_an_unknown_server_is_answered() {
+    let answer = answer_to(|own| {
+        let asked = ValuesRequest { server: own.server, known: own.version, after: 0 };
+        MemberMessage::AskValues(asked).write()
+    });
+    let answer = MemberMessage::read(&answer);
+    assert!(matches!(answer, Some(MemberMessage::Values { values, .. }) if values.len() == 1));
 }
 
+/// Its barrier for a silent server lists its own record, with the heartbeat zero.
 #[test]
-fn a_barrier_or_a_new_session_ends_the_backoff_of_a_page() {
-    let barrier = GroupNews::Compare { from: OTHER, known: vec![], all: false, mutual: false };
-    let (mut server, requests) = responder();
-    for request in requests {
-        assert!(is_answered(&mut server, &request) && !is_answered(&mut server, &request));
-        assert!(is_answered(&mut server, &barrier.write()) && is_answered(&mut server, &request));
-        connect(&mut server, 9);
-        assert!(is_answered(&mut server, &request));
-    }
+fn the_barrier_of_0_1_12_for_an_unknown_server_is_answered_with_nothing_about_others() {
+    let answer = answer_to(|_| {
+        let known = vec![RecordState { beat: 0, ..records(9).state(OTHER).unwrap() }];
+        GroupNews::Compare { from: OTHER, known, all: false, mutual: false }.write()
+    });
+    let Some(GroupNews::Answer { parts, more: false, .. }) = read_news(&answer) else { panic!() };
+    assert!(parts.iter().all(|part| part.state.node == OTHER && part.changes.is_empty()));
 }
