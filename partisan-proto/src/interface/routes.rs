@@ -32,7 +32,7 @@ use crate::types::{
     ChannelId, Channels, CommandError, Compression, ConnectionId, Epoch, HandlerId, Instance,
     Instant, NodeId,
 };
-use crate::wire::{Destination, FEATURE_LEASES, Frame, ReceiverId};
+use crate::wire::{Destination, Frame, ReceiverId};
 
 /// The lanes to every peer. Clones share their memory, so they are cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -549,11 +549,6 @@ impl Routes {
     #[must_use]
     pub fn reads_traces(&self, node: NodeId) -> bool {
         self.has_session(node)
-    }
-
-    /// Whether this peer has announced [`FEATURE_LEASES`].
-    pub(crate) fn supports_lease_messages(&self, node: NodeId) -> bool {
-        self.has_feature(node, FEATURE_LEASES)
     }
 
     /// Whether the receiver at this destination applies backpressure.

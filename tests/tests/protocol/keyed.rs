@@ -144,3 +144,21 @@ fn a_key_fails_over_to_the_majority_side_with_a_higher_fencing_token() {
         assert_eq!(world.violations(), [], "seed {seed}");
     }
 }
+
+#[test]
+fn of_two_lease_servers_the_node_keeps_the_named_one_or_else_the_first() {
+    for (named, kept) in [(None, 0), (Some(0), 0), (Some(1), 1)] {
+        let mut world = watched(0, Config::default());
+        world.add_node();
+        let voters = LeaseOptions::single_node(world.hosts()[0].name());
+        let servers = [0, 1].map(|number| {
+            let name = (named == Some(number)).then(|| ProcessName::new(LEASE_SERVER).unwrap());
+            let server = Box::new(ServerProcess::new(LeaseServer::new(voters.clone())));
+            let process =
+                world.spawn_with(0, server, SpawnOptions { name, ..SpawnOptions::default() });
+            world.run_for(LEASE);
+            process.unwrap()
+        });
+        assert_eq!(world.processes(0), [servers[kept]]);
+    }
+}

@@ -29,7 +29,7 @@ use crate::types::{
     Bounded, CommandError, Duration, Epoch, ExitReason, Instance, Instant, NodeId, NodeName,
     NodeSpec, ProcessName, Serial, Target, TimerId, read_whole, write_whole,
 };
-use crate::wire::{ControlMessage, FEATURE_FENCES, FEATURE_LEASE_OPTIONS, LeaseMessage};
+use crate::wire::{ControlMessage, LeaseMessage};
 
 /// What a queued message counts, besides its content.
 const MESSAGE_OVERHEAD: usize = 48;
@@ -73,25 +73,11 @@ pub(crate) struct Condition {
 /// A batch of input for the lease server: the reply to [`Order::Receive`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Mail {
-    /// The peers whose sessions have opened or closed since the last batch.
-    pub(crate) routes: Vec<(NodeId, VoterRoute)>,
+    /// The peers whose sessions have opened or closed since the last batch, and whether each is connected.
+    pub(crate) routes: Vec<(NodeId, bool)>,
     /// The name of this node. Only the first batch has it.
     pub(crate) name: Option<NodeName>,
     pub(crate) messages: Vec<(NodeId, LeaseMessage)>,
-}
-
-/// The protocol level that a peer's lease server supports. Each level includes the earlier ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum VoterRoute {
-    Unreachable,
-    /// One call for each lease, on the default channel.
-    Calls,
-    /// Vote requests, sent with [`Order::Send`].
-    Messages,
-    /// Requests for fencing tokens.
-    Fences,
-    /// Introductions, and options with previous voters.
-    Introductions,
 }
 
 /// The deadlines of the holders, and the messages for the lease server.
@@ -244,7 +230,7 @@ impl Leasing {
     }
 
     fn send(&mut self, cx: &mut Context<'_>, to: NodeId, message: LeaseMessage) {
-        if route(cx, to) >= VoterRoute::Messages {
+        if cx.routes.check(to).is_ok() {
             cx.send_in_session(to, ControlMessage::Lease(Box::new(message)));
         } else if !message.is_answer {
             self.on_message(cx, to, empty_reply(message.round));
@@ -273,7 +259,7 @@ impl Server {
     }
 
     /// The routes to the peers whose sessions have opened or closed since the last call.
-    fn take_new_routes(&mut self, cx: &Context<'_>) -> Vec<(NodeId, VoterRoute)> {
+    fn take_new_routes(&mut self, cx: &Context<'_>) -> Vec<(NodeId, bool)> {
         let peers =
             cx.routes.sessions().filter(|peer| !cx.routes.is_partitioned(peer.instance.node));
         let current: Vec<_> = peers.map(|peer| (peer.instance, peer.epoch)).collect();
@@ -285,8 +271,8 @@ impl Server {
         let opened =
             current.iter().filter(|session| find(&before, session.0.node) != Some(**session));
         let closed = before.iter().filter(|session| find(&current, session.0.node).is_none());
-        let routes =
-            opened.chain(closed).map(|(peer, _)| (peer.node, route(cx, peer.node))).collect();
+        let route = |(peer, _): &(Instance, Epoch)| (peer.node, cx.routes.check(peer.node).is_ok());
+        let routes = opened.chain(closed).map(route).collect();
         self.sessions = Some(current);
         routes
     }
@@ -317,7 +303,7 @@ impl Processes {
         order: &[u8],
     ) {
         match read_whole(order) {
-            Ok(Order::Receive) => return self.receive_lease_mail(cx, timer),
+            Ok(Order::Receive) => return self.receive_lease_mail(cx, transport, timer),
             Ok(Order::Send(to, message)) => self.leasing.send(cx, to, message),
             Ok(Order::KillAt(at, leases)) => {
                 for (holder, name) in leases {
@@ -353,11 +339,26 @@ impl Processes {
 
     /// Records that the lease server waits for its next `Mail`, which arrives as this timer's
     /// signal.
-    fn receive_lease_mail(&mut self, cx: &mut Context<'_>, TimerId { owner, number }: TimerId) {
-        // A process that declares `receives_votes` replaces any other lease server.
-        if self.declarations(owner).any(|service| service.receives_votes) {
-            self.leasing.server.take_if(|server| server.process != owner);
+    fn receive_lease_mail(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        TimerId { owner, number }: TimerId,
+    ) {
+        // The answers of the voters reach only one server, so another one would wait in vain. A
+        // process that declares `receives_votes` takes precedence.
+        if let Some(first) =
+            self.leasing.server.as_ref().map(|it| it.process).filter(|it| *it != owner)
+        {
+            let is_named = self.declarations(owner).any(|service| service.receives_votes);
+            let surplus = if is_named { first } else { owner };
+            let reason = ExitReason::from_text("this node has another lease server; use that one");
+            self.kill(cx, transport, surplus, reason);
+            if !is_named {
+                return;
+            }
         }
+
         let server = self.leasing.server.get_or_insert_with(|| Server {
             process: owner,
             condition: Condition::default(),
@@ -367,11 +368,8 @@ impl Processes {
             messages: Vec::new(),
             bytes: 0,
         });
-        // A second lease server gets no `Mail`, so it keeps using calls to reach the voters.
-        if server.process == owner {
-            server.receiving = Some(number);
-            server.deliver(cx);
-        }
+        server.receiving = Some(number);
+        server.deliver(cx);
     }
 
     /// Handles a message of the lease server of a peer.
@@ -428,16 +426,6 @@ impl Processes {
     /// `None` if the node runs no lease server.
     pub(crate) fn lease_condition(&self) -> Option<&Condition> {
         Some(&self.leasing.server.as_ref()?.condition)
-    }
-}
-
-fn route(cx: &Context<'_>, voter: NodeId) -> VoterRoute {
-    match cx.routes.check(voter) {
-        Err(_) => VoterRoute::Unreachable,
-        Ok(_) if !cx.routes.supports_lease_messages(voter) => VoterRoute::Calls,
-        Ok(_) if !cx.routes.has_feature(voter, FEATURE_FENCES) => VoterRoute::Messages,
-        Ok(_) if !cx.routes.has_feature(voter, FEATURE_LEASE_OPTIONS) => VoterRoute::Fences,
-        Ok(_) => VoterRoute::Introductions,
     }
 }
 

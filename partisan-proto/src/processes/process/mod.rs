@@ -30,7 +30,7 @@ use core::hash::Hash;
 use self::early_mail::EarlyMail;
 pub(crate) use self::early_mail::{Addressee, Cancelable, Early, EarlyRequest};
 use self::leasing::Leasing;
-pub(crate) use self::leasing::{Condition, Mail, Order, VoterRoute};
+pub(crate) use self::leasing::{Condition, Mail, Order};
 use self::limits::{Limit, LimitReports};
 use self::listeners::Listeners;
 pub(crate) use self::losses::Losses;

@@ -9,7 +9,7 @@ use alloc::string::{String, ToString};
 
 use super::LeaseOptions;
 use super::options::VoterSet;
-use super::peers::Peers;
+use super::peers::{Peers, Server};
 use super::quorum::is_majority;
 use crate::types::{Instant, NodeId};
 
@@ -38,11 +38,11 @@ impl Conflicts {
         let was_contradicted = self.contradiction.is_some();
         if core::mem::take(&mut peers.has_changed) {
             let differing = peers.servers.keys().find(|node| peers.differs(**node));
-            self.difference = differing.map(|node| Difference::to(peers, *node));
+            self.difference = differing.and_then(|node| Difference::to(peers, *node));
             if differing.is_some()
                 && let Some(rival) = contradicting_peer(peers)
             {
-                self.contradiction = Some(Difference::to(peers, rival));
+                self.contradiction = Difference::to(peers, rival);
                 self.ends_at = None;
             } else if was_contradicted {
                 self.ends_at.get_or_insert_with(|| now + peers.options.max_length());
@@ -55,8 +55,8 @@ impl Conflicts {
         !was_contradicted && self.contradiction.is_some()
     }
 
-    /// Whether this node votes for another node that has these options. A node before 0.1.3 does not stop
-    /// when it is contradicted, so its voters check that on its behalf.
+    /// Whether this node votes for another node that has these options. That node may not be connected
+    /// to those that contradict it, so its voters check that too.
     pub(super) fn allows(&self, peers: &Peers, asking: &LeaseOptions) -> bool {
         self.contradiction.is_none()
             && asking.agrees_with(&peers.options)
@@ -65,13 +65,12 @@ impl Conflicts {
 }
 
 impl Difference {
-    /// Describes how the options of `node` differ from this node's.
-    fn to(peers: &Peers, node: NodeId) -> Self {
+    /// Describes how the options of `node` differ from this node's. `None` if it runs no lease server.
+    fn to(peers: &Peers, node: NodeId) -> Option<Self> {
         let ours = &peers.options;
-        let theirs = peers.options_of(node);
-        let name = peers.servers.get(&node).and_then(|server| server.name.as_ref());
-        let name = name.map_or_else(|| ours.name_of(node), ToString::to_string);
-        let alike = |other: &&NodeId| **other != node && peers.options_of(**other) == theirs;
+        let Server { options: theirs, name, .. } = peers.servers.get(&node)?;
+        let name = name.as_ref().map_or_else(|| ours.name_of(node), ToString::to_string);
+        let alike = |other: &&NodeId| **other != node && peers.options_of(**other) == Some(theirs);
         let them = match peers.servers.keys().filter(alike).count() {
             0 => format!("{name} has"),
             more => format!("{name} and {more} more have"),
@@ -81,11 +80,11 @@ impl Difference {
             "{} has {}, but {them} {}",
             peers.name.as_ref().map_or("this node", |name| name.as_str()),
             ours.describe(theirs),
-            theirs.map_or_else(|| "other options".into(), |theirs| theirs.describe(Some(ours))),
+            theirs.describe(ours),
         );
-        let is_single = ours.is_single_node || theirs.is_some_and(|theirs| theirs.is_single_node);
+        let is_single = ours.is_single_node || theirs.is_single_node;
         let hint = " (`single_node` agrees with no other node; use `new` for a cluster)";
-        Self { node, text: text + if is_single { hint } else { "" } }
+        Some(Self { node, text: text + if is_single { hint } else { "" } })
     }
 }
 
@@ -93,12 +92,6 @@ impl Difference {
 fn contradicting_peer(peers: &Peers) -> Option<NodeId> {
     if let Some(rival) = rival_cluster(peers, &peers.options) {
         return Some(rival);
-    }
-
-    // A node before 0.1.3 only says that its options differ, and never yields. Assume that two have a quorum.
-    let mut legacy_peers = peers.servers.iter().filter(|(_, server)| server.options.is_none());
-    if let Some((second, _)) = legacy_peers.nth(1) {
-        return Some(*second);
     }
 
     let is_alone = peers.quorum.is_met(|node| node == peers.me)
@@ -130,7 +123,7 @@ fn rivals_with_quorum<'a>(
     options: &'a LeaseOptions,
 ) -> impl Iterator<Item = (NodeId, &'a LeaseOptions)> {
     let conflicting_options = |node| {
-        let theirs = peers.servers.get(&node)?.options.as_ref()?;
+        let theirs = &peers.servers.get(&node)?.options;
         (!theirs.agrees_with(options)).then_some(theirs)
     };
     let has_quorum = move |set: &VoterSet| {

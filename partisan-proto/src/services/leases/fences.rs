@@ -24,7 +24,7 @@ use super::quorum::is_majority;
 use super::rounds::Rounds;
 use super::{LeaseOptions, MAX_FENCE, MAX_LEASES};
 use crate::processes::behaviour::Caller;
-use crate::processes::{ActorContext, Mail, VoterRoute};
+use crate::processes::{ActorContext, Mail};
 use crate::types::{
     Duration, Instant, NodeId, ProcessId, ProcessName, read_whole, write_behind, write_whole,
 };
@@ -230,7 +230,7 @@ impl Fences {
         let peers = &rounds.peers;
         if mail.routes.iter().any(|(node, _)| peers.quorum.nodes().contains(node)) {
             // A disconnected voter will never answer, and a new one may complete a quorum.
-            let can_answer = |voter: &NodeId| peers.route(*voter) >= VoterRoute::Fences;
+            let can_answer = |voter: &NodeId| peers.is_connected(*voter);
             self.rounds().for_each(|round| round.awaited.retain(can_answer));
             self.next_recovery.expedite(cx.now());
             self.next_sync.expedite(cx.now());
@@ -357,13 +357,13 @@ impl Fences {
         }
     }
 
-    /// Sends a request to all connected voters that support fencing tokens.
+    /// Sends a request to all connected voters.
     fn ask(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, question: &Question) -> Round {
         self.last_round += 1;
         let number = self.last_round;
         let content = write_question(question);
         let mut awaited = peers.quorum.nodes().to_vec();
-        awaited.retain(|voter| peers.route(*voter) >= VoterRoute::Fences);
+        awaited.retain(|voter| peers.is_connected(*voter));
         for &voter in &awaited {
             send_request(cx, voter, number, content.clone());
         }

@@ -88,8 +88,7 @@
 //!   A [single node](LeaseOptions::single_node) sets no deadline.
 //! - A node loses its leases when it is cut off from the voters for some seconds.
 //! - Votes are not relayed. Outside a full mesh, holders reach the voters by sessions on demand.
-//! - A node without [`FEATURE_LEASES`](crate::wire::FEATURE_LEASES) votes on the default channel, and the
-//!   guarantees do not cover its holders.
+//! - A node runs one lease server. Of two, it keeps the one named [`LEASE_SERVER`] or else the first, and kills the other.
 //!
 //! # Fencing tokens and restarts
 //!
@@ -103,15 +102,15 @@
 //! the stored one is out of date. If a majority of the voters lack their token at one time, as at the first
 //! start, they bootstrap: they begin above the tokens of the voters that answer, and above their own
 //! incarnations. Only in these two cases does the growth depend on clocks. A voter without a store keeps tokens
-//! from overtaking its clock. Voters without [`FEATURE_FENCES`](crate::wire::FEATURE_FENCES) count as unreachable.
+//! from overtaking its clock.
 //!
 //! A voter that is connected to enough others recovers its token half a lease length after its
 //! start, before it is ready. Voters without a store issue at most 1,000 tokens per second on
 //! average, unless tokens are already ahead of their clock. Concurrent requests share one token.
 //!
 //! A voter that lacks its token still votes. That is safe because votes carry no token: a holder gets one
-//! afterwards, from a quorum of voters that have theirs. If votes waited too, the first upgraded voter among
-//! older ones would never vote, and leases without tokens would need more voters than a majority.
+//! afterwards, from a quorum of voters that have theirs. If votes waited too, leases without tokens would need
+//! more voters than a majority.
 //!
 //! # Changing the options
 //!
@@ -254,9 +253,9 @@ pub enum LeaseCall {
     Holder(ProcessName),
     /// Ask whether the server has these options.
     Compare(LeaseOptions),
-    /// Ask another server for its vote.
+    /// Ask another server for its vote. Only servers of 0.1.12 do so by a call.
     Vote(VoteRequest),
-    /// Ask another server for the process that has its vote.
+    /// Ask another server for the process that has its vote. Only servers of 0.1.12 do so by a call.
     Voted(ProcessName),
 }
 
@@ -295,7 +294,7 @@ pub enum LeaseReply {
     Full,
 }
 
-/// What lease servers tell each other.
+/// What a lease server of 0.1.12 tells another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseCast {
     /// Releases the votes that a process got in this attempt or an earlier one.

@@ -38,8 +38,6 @@ pub(super) struct VoterSet {
 ///
 /// - `[voters.., END]` for a single node.
 /// - `[voters.., END, previous length in nanoseconds, previous voters..]` during a reconfiguration.
-///
-/// A node before 0.1.3 reads these as a different list of voters, and so refuses to vote.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "LeaseOptions")]
 struct Encoded {
@@ -228,10 +226,9 @@ impl LeaseOptions {
     }
 
     /// Formats the options for a diagnostic. Omits the voters or the length if `other` has the same.
-    pub(super) fn describe(&self, other: Option<&Self>) -> String {
+    pub(super) fn describe(&self, other: &Self) -> String {
         let is_plain = |options: &Self| options.previous.is_none() && !options.is_single_node;
-        let theirs =
-            other.filter(|other| is_plain(self) && is_plain(other)).map(|other| &other.current);
+        let theirs = (is_plain(self) && is_plain(other)).then_some(&other.current);
         let describe = |VoterSet { voters, length }: &VoterSet| {
             let mut names: Vec<_> =
                 voters.iter().take(MAX_NAMED).map(|voter| self.name_of(*voter)).collect();

@@ -1,19 +1,16 @@
 //! The lease servers of the connected nodes, and the options that each has.
 //!
 //! Two servers exchange an [`Introduction`] when their nodes connect, and when one of them starts. It precedes
-//! all their votes. A server before 0.1.3 knows no introduction, and is asked with [`LeaseCall::Compare`].
+//! all their votes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::backoff::Backoff;
+use super::LeaseOptions;
 use super::options::MAX_NAMED;
 use super::quorum::Quorum;
-use super::{LeaseCall, LeaseOptions, LeaseReply, LeaseServer};
-use crate::interface::Signal;
-use crate::processes::behaviour::PendingCalls;
-use crate::processes::{ActorContext, Mail, Order, VoterRoute};
-use crate::types::ordered::OrderedMap;
+use crate::processes::{ActorContext, Mail, Order};
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Bounded, Incarnation, NodeId, NodeName, write_whole};
 use crate::wire::LeaseMessage;
 
@@ -26,19 +23,14 @@ pub(super) struct Peers {
     pub(super) options: LeaseOptions,
     pub(super) me: NodeId,
     pub(super) incarnation: Incarnation,
-    /// This node's name, known from the first [`Mail`]. Only the first lease server of a node receives mail.
+    /// This node's name, known from the first [`Mail`].
     pub(super) name: Option<NodeName>,
     pub(super) quorum: Quorum,
-    /// Which lease protocol each connected node supports.
-    routes: OrderedMap<NodeId, VoterRoute>,
+    connected: OrderedSet<NodeId>,
     /// The connected nodes that run a lease server.
     pub(super) servers: OrderedMap<NodeId, Server>,
     /// Whether any peer treats this node as a voter. `None` until a peer says so, or a voter denies it.
     pub(super) is_counted: Option<bool>,
-    /// The [`LeaseCall::Compare`] calls in flight to legacy peers.
-    comparisons: PendingCalls<LeaseReply, NodeId>,
-    /// When to retry those calls.
-    pub(super) compare: Backoff,
     /// Whether `servers` has changed.
     pub(super) has_changed: bool,
     /// Set when a compatible peer at another stage of a reconfiguration disconnects. It may have issued fencing
@@ -49,8 +41,7 @@ pub(super) struct Peers {
 /// The lease server of a connected node.
 #[derive(Debug)]
 pub(super) struct Server {
-    /// `None` for a server before 0.1.3 that has other options. It does not tell which.
-    pub(super) options: Option<LeaseOptions>,
+    pub(super) options: LeaseOptions,
     pub(super) name: Option<NodeName>,
     pub(super) incarnation: Incarnation,
 }
@@ -75,31 +66,26 @@ impl Peers {
             me: NodeId::from_u64(0),
             incarnation: Incarnation(0),
             name: None,
-            routes: OrderedMap::new(),
+            connected: OrderedSet::new(),
             servers: OrderedMap::new(),
             is_counted: None,
-            comparisons: PendingCalls::new(),
-            compare: Backoff::default(),
             has_changed: false,
             needs_token_sync: false,
         }
     }
 
-    /// Returns the protocol to use with a peer. A server that has had no [`Mail`] knows no sessions, and falls
-    /// back to calls, which every node supports.
-    pub(super) fn route(&self, node: NodeId) -> VoterRoute {
-        let otherwise =
-            if self.name.is_some() { VoterRoute::Unreachable } else { VoterRoute::Calls };
-        self.routes.get(&node).copied().unwrap_or(otherwise)
+    pub(super) fn is_connected(&self, node: NodeId) -> bool {
+        self.connected.contains(&node)
+    }
+
+    /// Whether this server knows which of the other voters are connected. The first [`Mail`] says so.
+    pub(super) fn knows_sessions(&self) -> bool {
+        self.name.is_some() || self.quorum.nodes().iter().all(|voter| *voter == self.me)
     }
 
     /// The options of this node or of a connected one, if they are known.
     pub(super) fn options_of(&self, node: NodeId) -> Option<&LeaseOptions> {
-        if node == self.me {
-            Some(&self.options)
-        } else {
-            self.servers.get(&node)?.options.as_ref()
-        }
+        if node == self.me { Some(&self.options) } else { Some(&self.servers.get(&node)?.options) }
     }
 
     /// Whether a node is known to vote for this one.
@@ -124,27 +110,22 @@ impl Peers {
             self.name = Some(name);
         }
 
-        for &(node, route) in &mail.routes {
+        for &(node, is_connected) in &mail.routes {
             // The peer may have restarted with other options between two sessions.
             self.set(node, None);
-            match route {
-                VoterRoute::Unreachable => _ = self.routes.remove(&node),
-                route => _ = self.routes.insert(node, route),
-            }
-            match route {
-                VoterRoute::Unreachable => {}
-                VoterRoute::Introductions => {
-                    let is_answer = false;
-                    self.introduce(cx, node, is_answer);
-                }
-                _ => self.compare.begin(cx.now()),
+            if is_connected {
+                self.connected.insert(node);
+                let is_answer = false;
+                self.introduce(cx, node, is_answer);
+            } else {
+                self.connected.remove(&node);
             }
         }
 
         for (from, message) in
             mail.messages.extract_if(.., |(_, message)| message.round == INTRODUCTION)
         {
-            if self.route(from) == VoterRoute::Introductions {
+            if self.is_connected(from) {
                 self.on_introduction(from, postcard::from_bytes(&message.content).ok());
                 if !message.is_answer {
                     let is_answer = true;
@@ -152,50 +133,6 @@ impl Peers {
                 }
             }
         }
-    }
-
-    /// Handles the answers to comparisons. Ignores other signals.
-    pub(super) fn on_signal(&mut self, cx: &ActorContext<'_>, signal: &Signal) {
-        let Some((node, reply)) = self.comparisons.take(signal) else { return };
-        let options = match reply {
-            // The peer has disconnected or was upgraded while the call was in flight.
-            _ if !self.is_legacy(node) => return,
-            Ok(LeaseReply::Done) => Some(self.legacy_options()),
-            Ok(LeaseReply::OtherOptions(_)) => None,
-            // Its lease server may start later, and will not say so.
-            _ => return self.compare.on_failure(cx.now(), self.options.min_length()),
-        };
-        let is_counted = false;
-        self.on_counted(node, is_counted);
-        self.set(node, Some(Server { options, name: None, incarnation: Incarnation(0) }));
-    }
-
-    /// Sends [`LeaseCall::Compare`] to the legacy peers whose options are unknown, if a retry is due.
-    pub(super) fn run(&mut self, cx: &mut ActorContext<'_>) {
-        if !self.compare.take(cx.now()) {
-            return;
-        }
-        self.comparisons.retain(cx, |_| false);
-        let call = LeaseCall::Compare(self.legacy_options());
-        for &node in self.routes.keys() {
-            if self.is_legacy(node)
-                && !self.servers.contains_key(&node)
-                && let Ok(pending) = LeaseServer::on(node).call(cx, &call, None)
-            {
-                self.comparisons.push(pending, node);
-            }
-        }
-    }
-
-    /// The options to present to a node before 0.1.3. It knows no reconfiguration, so it gets the old voter set.
-    pub(super) fn legacy_options(&self) -> LeaseOptions {
-        let is_single_node = self.options.is_single_node;
-        LeaseOptions { is_single_node, ..LeaseOptions::of(self.options.oldest().clone()) }
-    }
-
-    /// Whether a node is connected, and is too old to exchange introductions.
-    fn is_legacy(&self, node: NodeId) -> bool {
-        !matches!(self.route(node), VoterRoute::Unreachable | VoterRoute::Introductions)
     }
 
     /// Sends this server's options to a peer, which answers with its own unless `is_answer` is set.
@@ -224,7 +161,7 @@ impl Peers {
         self.on_counted(from, counts_receiver && options.agrees_with(&self.options));
         let options = LeaseOptions { names: voter_names.to_vec(), ..options };
         let name = (name.id() == from).then_some(name);
-        self.set(from, Some(Server { options: Some(options), name, incarnation }));
+        self.set(from, Some(Server { options, name, incarnation }));
     }
 
     /// Records whether a peer treats this node as a voter. A yes is final. A no counts only from a voter,
@@ -239,7 +176,7 @@ impl Peers {
 
     /// Records the lease server of a node, or with `None` that it has gone.
     pub(super) fn set(&mut self, node: NodeId, server: Option<Server>) {
-        let options = server.as_ref().and_then(|server| server.options.as_ref());
+        let options = server.as_ref().map(|server| &server.options);
         if let Some(options) = options
             && options.agrees_with(&self.options)
         {

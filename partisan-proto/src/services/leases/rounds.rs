@@ -2,7 +2,6 @@
 //!
 //! A *round* sends one request (a [`Question`]) to all voters. It batches many leases (its [`Subject`]s), and each
 //! voter answers with one [`Verdict`] per lease. Each lease is decided as soon as its [`Tally`] is conclusive.
-//! Legacy voters cannot read batches, and get one call per lease instead.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -15,10 +14,10 @@ use super::peers::{Peers, send_answer, send_request};
 use super::tally::{Outcome, Tally};
 use super::unconfirmed::Unconfirmed;
 use super::votes::{MAX_VOTES, Owner, Verdict, Votes};
-use super::{LeaseCall, LeaseCast, LeaseOptions, LeaseReply, LeaseServer, VoteRequest};
+use super::{LeaseOptions, LeaseReply, VoteRequest};
 use crate::interface::Signal;
-use crate::processes::behaviour::{Caller, PendingCalls};
-use crate::processes::{ActorContext, Mail, Order, VoterRoute};
+use crate::processes::behaviour::Caller;
+use crate::processes::{ActorContext, Mail, Order};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     Incarnation, Instant, NodeId, ProcessId, ProcessName, Serial, read_whole, write_whole,
@@ -29,8 +28,6 @@ use crate::wire::LeaseMessage;
 const MAX_SUBJECTS: usize = 256;
 /// A round is also full when its lease names reach this many bytes.
 const MAX_NAME_BYTES: usize = 16 << 10;
-/// The maximum number of leases in a round whose quorum depends on legacy voters, which need one call per lease.
-const MAX_LEGACY_SUBJECTS: usize = 8;
 /// How many rounds of one kind may be undecided. Further leases wait, and then share a round.
 const MAX_UNDECIDED: usize = 16;
 /// A voter that owes this many answers is not asked, so that its queues do not overflow.
@@ -96,8 +93,6 @@ pub(super) struct Rounds {
     undecided: [usize; 4],
     /// The number of the latest round.
     last: u64,
-    /// The calls to voters, each with its round, its voter and the index of its subject.
-    calls: PendingCalls<LeaseReply, (u64, NodeId, usize)>,
     /// Identifies the pending [`Order::Receive`], which the node answers with the next [`Mail`].
     receiving: u64,
     /// The results that the lease server has yet to apply.
@@ -114,7 +109,7 @@ struct Round {
     undecided: usize,
     /// The voters from which a verdict may come.
     asked: Vec<NodeId>,
-    /// The voters that owe an answer to the batched request. Legacy voters are tracked in [`Rounds::calls`].
+    /// The voters that owe an answer.
     awaited: Vec<NodeId>,
 }
 
@@ -130,7 +125,6 @@ impl Rounds {
             unconfirmed: Unconfirmed::default(),
             undecided: [0; 4],
             last: 0,
-            calls: PendingCalls::new(),
             receiving: 0,
             decisions: Vec::new(),
         }
@@ -157,8 +151,8 @@ impl Rounds {
         self.last
     }
 
-    pub(super) const fn can_begin(&self, kind: Kind) -> bool {
-        self.undecided[kind as usize] < MAX_UNDECIDED
+    pub(super) fn can_begin(&self, kind: Kind) -> bool {
+        self.undecided[kind as usize] < MAX_UNDECIDED && self.peers.knows_sessions()
     }
 
     /// Begins a round with as many items as fit. Returns `false` if there is none.
@@ -170,8 +164,7 @@ impl Rounds {
     ) -> bool {
         let mut items = Vec::new();
         let mut name_bytes = 0;
-        let max_subjects = self.max_subjects();
-        while items.len() < max_subjects
+        while items.len() < MAX_SUBJECTS
             && name_bytes < MAX_NAME_BYTES
             && let Some(item) = next()
         {
@@ -218,23 +211,13 @@ impl Rounds {
         }
 
         for voter in voters {
-            // Count a known conflict here, because a voter before 0.1.3 does not check the options of a `Find`.
+            // A known conflict counts at once, without waiting for that voter.
             if self.peers.differs(voter) {
                 self.count_all(number, voter, &[], Verdict::OtherOptions);
             }
         }
         self.count_all(number, me.node, &own_verdicts, Verdict::Unavailable);
         true
-    }
-
-    /// Returns the batch size, which is small if a quorum needs legacy voters.
-    fn max_subjects(&self) -> usize {
-        let peers = &self.peers;
-        let is_legacy = |voter| voter != peers.me && peers.route(voter) == VoterRoute::Calls;
-        let can_batch = |voter| voter == peers.me || peers.route(voter) >= VoterRoute::Messages;
-        let needs_calls = peers.quorum.nodes().iter().any(|voter| is_legacy(*voter))
-            && !peers.quorum.is_met(can_batch);
-        if needs_calls { MAX_LEGACY_SUBJECTS } else { MAX_SUBJECTS }
     }
 
     /// Sends the question to a voter, unless it is unreachable or lags. [`Rounds::begin`] adds this node's own verdicts.
@@ -251,46 +234,10 @@ impl Rounds {
         }
 
         let owed = self.unanswered.get(&voter).copied().unwrap_or(0);
-        let legacy_question =
-            || Question { options: self.peers.legacy_options(), ..question.clone() };
-        let expected_answers = match self.peers.route(voter) {
-            VoterRoute::Unreachable => 0,
-            VoterRoute::Calls if question.kind == Kind::Release => {
-                for Subject { name, process, attempt } in &question.subjects {
-                    let process = ProcessId { serial: *process, ..cx.me() };
-                    let cast = LeaseCast::GiveBack(name.clone(), process, *attempt);
-                    // If the message is lost, the vote expires. Encoding it cannot fail.
-                    _ = LeaseServer::on(voter).cast(cx, &cast);
-                }
-                0
-            }
-            _ if owed >= MAX_UNANSWERED => 0,
-            // A legacy voter needs one call per lease.
-            VoterRoute::Calls => {
-                let question = legacy_question();
-                let before = self.calls.len();
-                let timeout = Some(self.peers.options.min_length() / 4);
-                for (index, subject) in question.subjects.iter().enumerate() {
-                    let call = call(cx.me(), number, &question, subject);
-                    if let Ok(pending) = LeaseServer::on(voter).call(cx, &call, timeout) {
-                        self.calls.push(pending, (number, voter, index));
-                    }
-                }
-                self.calls.len() - before
-            }
-            route => {
-                let content = match route {
-                    VoterRoute::Introductions => write_whole(question),
-                    _ => write_whole(&legacy_question()),
-                };
-                send_request(cx, voter, number, content.unwrap_or_default());
-                round.awaited.push(voter);
-                1
-            }
-        };
-
-        if expected_answers > 0 {
-            self.unanswered.insert(voter, owed + expected_answers);
+        if self.peers.is_connected(voter) && owed < MAX_UNANSWERED {
+            send_request(cx, voter, number, write_whole(question).unwrap_or_default());
+            self.unanswered.insert(voter, owed + 1);
+            round.awaited.push(voter);
             round.asked.push(voter);
         }
     }
@@ -339,7 +286,7 @@ impl Rounds {
         subjects.iter().take(MAX_SUBJECTS).map(verdict).collect()
     }
 
-    /// Votes on a legacy request, which is one call for one lease.
+    /// Votes on a call for one lease, which a server of 0.1.12 makes before its first [`Mail`].
     pub(super) fn answer_call(&mut self, now: Instant, request: &VoteRequest) -> LeaseReply {
         let VoteRequest { name, holder, attempt, options } = request;
         if !self.conflicts.allows(&self.peers, options) {
@@ -364,23 +311,6 @@ impl Rounds {
         Some(read_whole(payload).unwrap_or_default())
     }
 
-    /// Handles the answers of legacy voters. Ignores other signals.
-    pub(super) fn on_signal(&mut self, signal: &Signal) {
-        if let Some(((round, voter, index), reply)) = self.calls.take(signal) {
-            self.decrement_unanswered(voter);
-            let verdict = match reply {
-                Ok(LeaseReply::Done | LeaseReply::Free) => Verdict::Yes,
-                // A legacy reply has no attempt number, so all of them count as the same attempt.
-                Ok(LeaseReply::Taken(process)) => {
-                    Verdict::Taken(Owner { process, attempt: 0, is_holder: false })
-                }
-                Ok(LeaseReply::OtherOptions(_)) => Verdict::OtherOptions,
-                _ => Verdict::Unavailable,
-            };
-            self.count(round, voter, [(index, verdict)].into_iter());
-        }
-    }
-
     /// Handles the requests and answers of peers. Returns the releases to resend to voters that have reconnected.
     pub(super) fn on_mail(&mut self, cx: &mut ActorContext<'_>, mail: Mail) -> Vec<Subject> {
         let Mail { routes, messages, .. } = mail;
@@ -403,11 +333,10 @@ impl Rounds {
 
         // A voter that has reconnected may have missed releases. One that has disconnected will never answer.
         let mut to_resend = Vec::new();
-        for (voter, route) in routes {
-            if route > VoterRoute::Unreachable {
+        for (voter, is_connected) in routes {
+            if is_connected {
                 to_resend.extend(self.unconfirmed.take(voter));
-            }
-            if route < VoterRoute::Messages && self.unanswered.contains_key(&voter) {
+            } else if self.unanswered.contains_key(&voter) {
                 let rounds: Vec<u64> = self.open.keys().copied().collect();
                 rounds.into_iter().for_each(|round| self.on_answer(round, voter, &[]));
             }
@@ -507,20 +436,5 @@ impl Round {
         let (item, _) = slot.take()?;
         self.undecided -= 1;
         Some(Decision { kind: self.kind, round, began: self.began, item, outcome })
-    }
-}
-
-/// Builds the call that asks a legacy voter about one lease.
-fn call(me: ProcessId, attempt: u64, question: &Question, subject: &Subject) -> LeaseCall {
-    let name = subject.name.clone();
-    let holder = ProcessId { serial: subject.process, ..me };
-    match question.kind {
-        Kind::Find => LeaseCall::Voted(name),
-        _ => LeaseCall::Vote(VoteRequest {
-            name,
-            holder,
-            attempt,
-            options: question.options.clone(),
-        }),
     }
 }

@@ -464,7 +464,7 @@ impl LeaseServer {
     }
 
     /// Dispatches a batch of messages from other lease servers, or else the answer to a call to the
-    /// token store or to a legacy peer.
+    /// token store.
     fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         if let Some(mut mail) = self.rounds.take_mail(cx, signal) {
             self.rounds.peers.on_mail(cx, &mut mail);
@@ -477,8 +477,6 @@ impl LeaseServer {
             }
         } else {
             self.fences.highest.on_signal(cx.now(), signal);
-            self.rounds.peers.on_signal(cx, signal);
-            self.rounds.on_signal(signal);
         }
     }
 

@@ -185,9 +185,9 @@ struct Voter(Solo<ServerProcess<LeaseServer>>, u64);
 
 impl Voter {
     /// Delivers a message from node 2, as the node would. `None` instead reports that node 2 is
-    /// connected and runs 0.1.2.
+    /// connected.
     fn deliver(&mut self, message: Option<LeaseMessage>) {
-        let routes = message.is_none().then_some((2_u64, 3_u8));
+        let routes = message.is_none().then_some((2_u64, true));
         let messages = Vec::from_iter(message.map(|message| (2_u64, message)));
         let mail = (Vec::from_iter(routes), routes.map(|_| "n1@h"), messages);
         self.0.signal(Signal::Timer { number: self.1, payload: write(&mail) });

@@ -6,7 +6,7 @@ use core::mem;
 use super::{LeaseServer, State};
 use crate::interface::{LeaseLoss, LeaseStatus};
 use crate::processes::overview::{self, Overview, Voter};
-use crate::processes::{ActorContext, Condition, Order, VoterRoute};
+use crate::processes::{ActorContext, Condition, Order};
 use crate::services::leases::conflicts::Conflicts;
 use crate::services::leases::missing::missing_voters;
 use crate::types::{Instant, NodeId};
@@ -15,7 +15,6 @@ impl LeaseServer {
     /// Compares options with the peers. Kills all holders if they contradict this node.
     pub(super) fn compare_options(&mut self, cx: &mut ActorContext<'_>) {
         let rounds = &mut self.rounds;
-        rounds.peers.run(cx);
         if mem::take(&mut rounds.peers.needs_token_sync) && rounds.options().previous.is_some() {
             self.fences.sync(cx.now(), cx.now());
         }
@@ -62,7 +61,7 @@ impl LeaseServer {
         }
 
         let overdue = self.fences.overdue_at(&peers.options);
-        let times = [Some(voting_starts), self.rounds.conflicts.ends_at, peers.compare.at, overdue];
+        let times = [Some(voting_starts), self.rounds.conflicts.ends_at, overdue];
         times.into_iter().flatten().filter(|at| *at > now).min()
     }
 
@@ -106,7 +105,7 @@ impl LeaseServer {
     pub(super) fn add_to(&self, now: Instant, overview: &mut Overview) {
         let peers = &self.rounds.peers;
         let describe = |&node: &NodeId| {
-            let is_connected = node == peers.me || peers.route(node) != VoterRoute::Unreachable;
+            let is_connected = node == peers.me || peers.is_connected(node);
             Voter { node, is_connected }
         };
         let is_ready = now >= self.rounds.votes.starts_at() && self.fences.highest.get().is_some();

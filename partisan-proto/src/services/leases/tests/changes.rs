@@ -16,13 +16,13 @@ fn single(node: u64) -> LeaseOptions {
 }
 
 /// The view of node `me`, given groups of peers and their options. Smaller nodes are older.
-fn peers(me: u64, own: &LeaseOptions, others: &[(&[u64], Option<&LeaseOptions>)]) -> Peers {
+fn peers(me: u64, own: &LeaseOptions, others: &[(&[u64], &LeaseOptions)]) -> Peers {
     let mut peers = Peers::new(own.clone());
     peers.me = NodeId::from_u64(me);
     peers.incarnation = Incarnation(me);
     for (numbers, options) in others {
         for &number in *numbers {
-            let options = options.cloned();
+            let options = (*options).clone();
             let incarnation = Incarnation(number);
             peers.set(NodeId::from_u64(number), Some(Server { options, name: None, incarnation }));
         }
@@ -75,16 +75,16 @@ fn the_previous_voters_count_until_a_majority_of_the_new_ones_has_dropped_them()
     let both = new.clone().previous(old.clone());
     for own in [&both, &new] {
         // Of the new voters, only 6 has dropped the previous ones.
-        let early = peers(7, own, &[(&[4, 5], Some(&both)), (&[6], Some(&new))]);
+        let early = peers(7, own, &[(&[4, 5], &both), (&[6], &new)]);
         assert!(!is_quorum(&early, &[1, 4, 5, 6]) && !is_quorum(&early, &[1, 2, 3, 6]));
         assert!(is_quorum(&early, &[1, 2, 4, 6]));
 
         // Now 5 has dropped them too.
-        let late = peers(7, own, &[(&[4], Some(&both)), (&[5, 6], Some(&new))]);
+        let late = peers(7, own, &[(&[4], &both), (&[5, 6], &new)]);
         assert!(is_quorum(&late, &[5, 6]) && !is_quorum(&late, &[4, 5]));
     }
 
-    assert!(is_quorum(&peers(7, &old, &[(&[1, 2, 3], Some(&both))]), &[1, 2]));
+    assert!(is_quorum(&peers(7, &old, &[(&[1, 2, 3], &both)]), &[1, 2]));
 }
 
 /// An exhaustive check for split brain. There are three configurations, whose only voter is node 1,
@@ -105,7 +105,7 @@ fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
         let view = |me: u64| {
             let mut view = peers(me, own(me), &[]);
             for node in (1..=5).filter(|node| *node != me) {
-                let options = Some(own(node).clone());
+                let options = own(node).clone();
                 let incarnation = Incarnation(node);
                 view.set(NodeId::from_u64(node), Some(Server { options, name: None, incarnation }));
             }
@@ -152,7 +152,7 @@ fn the_previous_voters_alone_elect_only_a_node_that_has_not_begun_the_change() {
         let mut tally = Tally::default();
         let verdicts = (1..).map(NodeId::from_u64).zip([taken, taken, Verdict::Yes]);
         verdicts.for_each(|(voter, verdict)| tally.count(voter, verdict));
-        assert_eq!(tally.outcome(&peers(7, &both, &[(&[9], Some(theirs))]), &[]), Some(expected));
+        assert_eq!(tally.outcome(&peers(7, &both, &[(&[9], theirs)]), &[]), Some(expected));
     }
 }
 
@@ -164,14 +164,12 @@ fn only_a_cluster_with_a_majority_of_its_own_voters_contradicts() {
     let both = theirs.clone().previous(ours.clone());
 
     // Each row has some peers, their options, and whether they contradict this node.
-    let cases: [(&[u64], _, _); 7] = [
-        (&[4, 5], Some(&theirs), true),
-        (&[4, 7, 8], Some(&theirs), false),
-        (&[4, 5, 6], Some(&both), false),
-        (&[4], Some(&lone), false),
-        (&[4, 7], Some(&lone), true),
-        (&[4], None, false),
-        (&[7, 8], None, true),
+    let cases: [(&[u64], _, _); 5] = [
+        (&[4, 5], &theirs, true),
+        (&[4, 7, 8], &theirs, false),
+        (&[4, 5, 6], &both, false),
+        (&[4], &lone, false),
+        (&[4, 7], &lone, true),
     ];
     for (nodes, options, expected) in cases {
         assert_eq!(is_contradicted(peers(1, &ours, &[(nodes, options)])), expected, "{nodes:?}");
@@ -180,9 +178,8 @@ fn only_a_cluster_with_a_majority_of_its_own_voters_contradicts() {
 
 #[test]
 fn of_two_single_nodes_the_older_one_continues() {
-    let verdicts = [(1, 2), (2, 1)].map(|(me, other)| {
-        is_contradicted(peers(me, &single(me), &[(&[other], Some(&single(other)))]))
-    });
+    let verdicts = [(1, 2), (2, 1)]
+        .map(|(me, other)| is_contradicted(peers(me, &single(me), &[(&[other], &single(other))])));
     assert_eq!(verdicts, [false, true]);
     assert!(!Conflicts::default().allows(&peers(1, &single(1), &[]), &single(1)));
 }
@@ -191,7 +188,7 @@ fn of_two_single_nodes_the_older_one_continues() {
 fn a_contradiction_outlasts_its_nodes_by_a_lease() {
     let ours = options(&[1]);
     let theirs = options(&[4, 5]);
-    let mut peers = peers(1, &ours, &[(&[4, 5], Some(&theirs))]);
+    let mut peers = peers(1, &ours, &[(&[4, 5], &theirs)]);
     let mut conflicts = Conflicts::default();
     assert!(conflicts.update(at(0), &mut peers));
 
@@ -209,7 +206,6 @@ fn a_voter_with_both_options_refuses_a_node_that_the_new_voters_contradict() {
     let both = new.clone().previous(old.clone());
 
     // One of the two new voters is not a majority of them, but both are.
-    let allows =
-        |voters| Conflicts::default().allows(&peers(1, &both, &[(voters, Some(&new))]), &old);
+    let allows = |voters| Conflicts::default().allows(&peers(1, &both, &[(voters, &new)]), &old);
     assert_eq!([allows(&[4]), allows(&[4, 5])], [true, false]);
 }

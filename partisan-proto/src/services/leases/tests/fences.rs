@@ -101,7 +101,7 @@ fn three_voters() -> LeaseOptions {
     options(&[1, 2, 3])
 }
 
-/// A voter that has run for a lease. Its peers accept only calls, so it cannot recover its token.
+/// A voter that has run for a lease. It has no peers, so it cannot recover its token.
 fn one_of_three() -> Solo<ServerProcess<LeaseServer>> {
     let mut solo = Solo::start(ServerProcess::new(LeaseServer::new(three_voters())));
     solo.advance(LENGTH);
@@ -242,28 +242,23 @@ fn a_voter_without_its_token_votes_but_confirms_no_token() {
 
 #[test]
 fn a_holder_whose_token_is_not_confirmed_requests_votes_immediately() {
-    let mut solo = one_of_three();
-    let name = name();
-    let holder = solo.other();
-    solo.request(
-        ServerRef::<LeaseServer>::write_call(&LeaseCall::Acquire(name.clone(), holder)).unwrap(),
-    );
-
-    let calls = |solo: &mut Solo<_>| {
-        solo.advance(Duration::from_millis(1));
-        let numbers = solo.take_effects().into_iter().filter_map(|effect| match effect {
-            Effect::Act(ProcessAct::Call { number, .. }) => Some(number),
-            _ => None,
-        });
-        numbers.collect::<Vec<_>>()
-    };
+    let mut server = super::Server::start(&[1, 2, 3]);
+    server.solo.advance(LENGTH);
+    server.acquire();
 
     // With its own vote, one more wins the lease.
-    let number = calls(&mut solo)[0];
-    solo.signal(Signal::Answer { number, result: Ok(write_whole(&LeaseReply::Done).unwrap()) });
-    assert_eq!(calls(&mut solo), []);
+    let asked = server.take_requests(rounds::Kind::Acquire);
+    server.answer(asked, [super::YES, None]);
+    server.solo.advance(Duration::from_millis(1));
+    assert_eq!(server.take_requests(rounds::Kind::Renew), []);
 
-    solo.message(FenceRequest { name, holder, reply_to: holder }.write());
-    // The request for a token causes a call to each of the two other voters.
-    assert_eq!(calls(&mut solo).len(), 2);
+    let holder = server.solo.other();
+    server.solo.message(FenceRequest { name: super::name(), holder, reply_to: holder }.write());
+    // Neither of the other voters confirms the token.
+    server.note_effects();
+    for request in core::mem::take(&mut server.token_requests) {
+        server.answer(vec![request], [None]);
+    }
+    server.solo.advance(Duration::from_millis(1));
+    assert_eq!(server.take_requests(rounds::Kind::Renew).len(), 2);
 }

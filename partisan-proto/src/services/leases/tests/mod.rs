@@ -1,5 +1,4 @@
-//! Tests of the votes and of one server. Its voters are reached by calls, as nodes of older
-//! releases are. Tests on whole nodes are in `partisan-tokio` and in the simulator.
+//! Tests of the votes and of one server. Tests on whole nodes are in `partisan-tokio` and in the simulator.
 
 mod changes;
 mod fences;
@@ -15,10 +14,11 @@ use super::votes::{Owner, Verdict, Votes};
 use super::*;
 use crate::interface::{ProcessAct, Signal};
 use crate::processes::behaviour::{ServerProcess, ServerRef};
-use crate::processes::{Effect, Solo};
+use crate::processes::{Effect, Mail, Order, Solo};
 use crate::types::{
-    CallError, Duration, ExitReason, Incarnation, Instant, ReplyTo, Serial, write_whole,
+    Bounded, Duration, ExitReason, Incarnation, Instant, ReplyTo, Serial, read_whole, write_whole,
 };
+use crate::wire::LeaseMessage;
 
 const LENGTH: Duration = Duration::from_secs(8);
 
@@ -134,11 +134,46 @@ fn requests_and_verdicts_keep_their_encoding() {
 /// The server of node 1.
 struct Server {
     solo: Solo<ServerProcess<LeaseServer>>,
+    /// The timer by which the next [`Mail`] arrives.
+    receiving: u64,
+    /// The requests for votes that the test has not taken, each with its voter and its round.
+    requests: Vec<(NodeId, u64, Kind)>,
+    /// The same for requests about fencing tokens.
+    token_requests: Vec<(NodeId, u64)>,
+    monitors: Vec<u64>,
 }
 
 impl Server {
+    /// A server that is connected to its voters.
     fn start(voters: &[u64]) -> Self {
-        Self { solo: Solo::start(ServerProcess::new(LeaseServer::new(options(voters)))) }
+        let mut server = Self::without_mail(voters);
+        server.connect(voters);
+        server
+    }
+
+    fn without_mail(voters: &[u64]) -> Self {
+        let solo = Solo::start(ServerProcess::new(LeaseServer::new(options(voters))));
+        Self {
+            solo,
+            receiving: 0,
+            requests: Vec::new(),
+            token_requests: Vec::new(),
+            monitors: Vec::new(),
+        }
+    }
+
+    /// Delivers the first mail.
+    fn connect(&mut self, nodes: &[u64]) {
+        let peers = nodes.iter().filter(|node| **node != 1);
+        let routes = peers.map(|node| (NodeId::from_u64(*node), true)).collect();
+        self.deliver(&Mail { routes, name: "one@h".parse().ok(), messages: Vec::new() });
+    }
+
+    fn deliver(&mut self, mail: &Mail) {
+        self.note_effects();
+        let payload = write_whole(mail).unwrap();
+        self.solo.signal(Signal::Timer { number: self.receiving, payload });
+        self.solo.run();
     }
 
     fn ask(&mut self, call: &LeaseCall) -> ReplyTo {
@@ -156,51 +191,103 @@ impl Server {
         Some(ServerRef::<LeaseServer>::read_reply(&reply).unwrap())
     }
 
-    /// Since the last check: the numbers of the calls and of the monitors, and how many casts were
-    /// sent.
-    fn effects(&mut self) -> (Vec<u64>, Vec<u64>, usize) {
-        let mut calls = vec![];
-        let mut monitors = vec![];
-        let mut casts = 0;
+    fn note_effects(&mut self) {
+        self.solo.run();
         for effect in self.solo.take_effects() {
             match effect {
-                Effect::Act(ProcessAct::Call { number, .. }) => calls.push(number),
-                Effect::Act(ProcessAct::Monitor { number, .. }) => monitors.push(number),
-                Effect::Send(_) => casts += 1,
+                Effect::Act(ProcessAct::Monitor { number, .. }) => self.monitors.push(number),
+                Effect::Act(ProcessAct::SendAt { number, payload, .. }) => {
+                    match read_whole(&payload) {
+                        Ok(Order::Receive) => self.receiving = number,
+                        Ok(Order::Send(voter, LeaseMessage { round, .. })) if round >= 1 << 63 => {
+                            self.token_requests.push((voter, round));
+                        }
+                        Ok(Order::Send(voter, LeaseMessage { round, content, .. })) => {
+                            let question = read_whole::<Question>(&content);
+                            self.requests.extend(question.map(|it| (voter, round, it.kind)));
+                        }
+                        _ => {}
+                    }
+                }
                 _ => {}
             }
         }
-        (calls, monitors, casts)
     }
 
-    /// Replies to the calls to three voters. `None` stands for a lost connection.
-    fn answer(&mut self, calls: Vec<u64>, replies: [Option<LeaseReply>; 3]) {
-        assert_eq!(calls.len(), 3);
-        for (number, reply) in calls.into_iter().zip(replies) {
-            let result = reply.map(|it| write_whole(&it).unwrap()).ok_or(CallError::NoConnection);
-            self.solo.signal(Signal::Answer { number, result });
-            self.solo.run();
+    /// The voter and the round of each request of this kind since the last call.
+    fn take_requests(&mut self, kind: Kind) -> Vec<(NodeId, u64)> {
+        self.note_effects();
+        let requests = self.requests.extract_if(.., |(.., it)| *it == kind);
+        requests.map(|(voter, round, _)| (voter, round)).collect()
+    }
+
+    /// Answers one request for each voter. `None` stands for a lost connection.
+    fn answer<const N: usize>(
+        &mut self,
+        requests: Vec<(NodeId, u64)>,
+        verdicts: [Option<Verdict>; N],
+    ) {
+        assert_eq!(requests.len(), N);
+        for ((voter, round), verdict) in requests.into_iter().zip(verdicts) {
+            let content = Bounded::from_first(write_whole(verdict.as_slice()).unwrap());
+            let messages = vec![(voter, LeaseMessage { round, is_answer: true, content })];
+            self.deliver(&Mail { messages, ..Mail::default() });
         }
     }
 }
 
-const YES: Option<LeaseReply> = Some(LeaseReply::Done);
+const YES: Option<Verdict> = Some(Verdict::Yes);
+
+#[test]
+fn a_round_waits_until_the_server_knows_its_sessions() {
+    let mut server = Server::without_mail(&[2, 3, 4]);
+    let request = server.acquire();
+    assert_eq!((server.reply(request), server.take_requests(Kind::Acquire)), (None, vec![]));
+
+    server.connect(&[2, 3]);
+    let requests = server.take_requests(Kind::Acquire);
+    server.answer(requests, [YES, YES]);
+    assert!(matches!(server.reply(request), Some(LeaseReply::Held(_))));
+}
+
+#[test]
+fn a_voter_answers_the_calls_that_0_1_12_makes_before_its_first_mail() {
+    let mut server = Server::start(&[1, 2, 3]);
+    server.solo.advance(LENGTH);
+    let vote = |node| {
+        let options = options(&[1, 2, 3]);
+        LeaseCall::Vote(VoteRequest { name: name(), holder: process(node), attempt: 1, options })
+    };
+    let taken = LeaseReply::Taken(process(2));
+    let voted = LeaseCall::Voted(name());
+    for (call, reply) in
+        [(vote(2), LeaseReply::Done), (vote(3), taken.clone()), (voted.clone(), taken)]
+    {
+        let request = server.ask(&call);
+        assert_eq!(server.reply(request), Some(reply));
+    }
+
+    let release = LeaseCast::GiveBack(name(), process(2), 1);
+    server.solo.message(ServerRef::<LeaseServer>::write_cast(&release).unwrap());
+    let request = server.ask(&voted);
+    assert_eq!(server.reply(request), Some(LeaseReply::Free));
+}
 
 #[test]
 fn two_of_three_votes_are_enough_and_one_is_not() {
     let mut server = Server::start(&[2, 3, 4]);
-    let taken = LeaseReply::Taken(process(9));
+    let taken = Some(Verdict::Taken(candidate(9, 1)));
     let differs = LeaseReply::OtherOptions(NodeId::from_u64(2));
     for (replies, expected) in [
         ([None, YES, None], LeaseReply::Unavailable),
-        ([Some(taken.clone()), None, None], LeaseReply::Unavailable),
-        ([Some(taken.clone()), YES, Some(taken.clone())], taken),
-        ([Some(differs.clone()), None, None], differs),
+        ([taken, None, None], LeaseReply::Unavailable),
+        ([taken, YES, taken], LeaseReply::Taken(process(9))),
+        ([Some(Verdict::OtherOptions), None, None], differs),
         ([None, YES, YES], LeaseReply::Held(Instant::ZERO + LENGTH * 7 / 8)),
     ] {
         let request = server.acquire();
-        let (calls, ..) = server.effects();
-        server.answer(calls, replies);
+        let asked = server.take_requests(Kind::Acquire);
+        server.answer(asked, replies);
         assert_eq!(server.reply(request), Some(expected));
     }
 
@@ -212,27 +299,27 @@ fn two_of_three_votes_are_enough_and_one_is_not() {
 fn a_second_request_shares_the_votes_of_the_first() {
     let mut server = Server::start(&[2, 3, 4]);
     let requests = [server.acquire(), server.acquire()];
-    let (calls, ..) = server.effects();
-    server.answer(calls, [YES, YES, None]);
+    let asked = server.take_requests(Kind::Acquire);
+    server.answer(asked, [YES, YES, None]);
 
     for request in requests {
         assert!(matches!(server.reply(request), Some(LeaseReply::Held(_))));
     }
-    assert_eq!(server.effects(), (vec![], vec![], 0), "no vote is given back");
+    assert_eq!(server.take_requests(Kind::Release), [], "no vote is given back");
 }
 
 #[test]
 fn released_votes_do_not_count_for_the_next_request() {
     let mut server = Server::start(&[2, 3, 4]);
     let first = server.acquire();
-    let (calls, ..) = server.effects();
+    let asked = server.take_requests(Kind::Acquire);
 
     server.ask(&LeaseCall::Release(name(), server.solo.other()));
     assert_eq!(server.reply(first), Some(LeaseReply::Unavailable));
 
     // The votes for the first request arrive only after the second has begun.
     let second = server.acquire();
-    server.answer(calls, [YES, YES, YES]);
+    server.answer(asked, [YES, YES, YES]);
     assert_eq!(server.reply(second), None);
 }
 
@@ -243,17 +330,16 @@ fn the_votes_of_a_killed_holder_are_released_when_its_time_expires() {
     for (killed_at, released_at) in [(1, 1), (6, 7)] {
         let mut server = Server::start(&[2, 3, 4]);
         server.acquire();
-        let (calls, monitors, _) = server.effects();
-        server.answer(calls, [YES, YES, YES]);
+        let asked = server.take_requests(Kind::Acquire);
+        server.answer(asked, [YES, YES, YES]);
 
         server.solo.advance(Duration::from_secs(killed_at));
         let target = server.solo.other().into();
         let reason = ExitReason::Killed;
-        server.solo.signal(Signal::Down { number: monitors[0], target, reason, tag: 0 });
+        server.solo.signal(Signal::Down { number: server.monitors[0], target, reason, tag: 0 });
         server.solo.run();
 
-        // A release is one cast to each of the three voters.
-        while server.effects().2 != 3 {
+        while server.take_requests(Kind::Release).len() != 3 {
             assert!(server.solo.now() < at(released_at));
             server.solo.advance(Duration::from_millis(100));
         }
