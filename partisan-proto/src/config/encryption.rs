@@ -12,7 +12,7 @@ use crate::types::ClusterName;
 #[non_exhaustive]
 pub struct Encryption {
     /// Whether the node refuses peers that do not upgrade to TLS. Otherwise such peers authenticate
-    /// with the shared secret, as nodes of version 0.1.0 do.
+    /// with the shared secret.
     pub required: bool,
     /// The keys derived from the secrets, the current one first. This node authenticates itself
     /// with the first key, and accepts any of them from a peer. Empty if there is no secret, in

@@ -38,8 +38,8 @@ pub struct ProcessConfig {
     /// The group and lease servers are exempt.
     pub max_timers: usize,
     /// The maximum number of topics with subscribers in the cluster, 100,000 to 1,000,000. Each costs every
-    /// node that uses topics about 250 bytes, and one node can subscribe to 100,000. Upgrade all nodes to
-    /// 0.1.9 first, and raise it on all, because a node refuses new topics above its own limit. Default 100,000.
+    /// node that uses topics about 250 bytes, and one node can subscribe to 100,000. Raise it on all
+    /// nodes, because a node refuses new topics above its own limit. Default 100,000.
     pub max_topics: usize,
     /// Whether a starting node holds what peers send to a name that is not registered yet. Default
     /// `false`.

@@ -16,7 +16,7 @@
 //!
 //! A peer that is deleted from the configuration must no longer be a member after a restart. Each
 //! persisted peer therefore records why it is listed. It uses [`Presence::joined`] for that, which
-//! this manager does not otherwise need and releases before 0.1.5 do not read:
+//! this manager does not otherwise need:
 //!
 //! | Value of `joined` | Meaning |
 //! |---|---|

@@ -3,7 +3,7 @@
 //! If two nodes swap addresses across a restart, each one reaches only itself when it dials the
 //! other. A node therefore persists its own addresses, and after a change looks for other members
 //! at its previous ones. They are stored in the last entry of the snapshot, under the node's own
-//! ID. Older releases skip that entry.
+//! ID.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -154,7 +154,7 @@
 //! them all, or remove servers that are gone.
 //!
 //! The idle traffic of a client that uses groups or topics does not grow with the cluster, provided
-//! that its servers run 0.1.5 or later and use groups or topics too. So call `Node::group` once on
+//! that its servers use groups or topics too. So call `Node::group` once on
 //! a server that only relays.
 //!
 //! # Failed lookups

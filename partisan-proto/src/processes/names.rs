@@ -1,6 +1,6 @@
 //! Prevents collisions between application names and library names.
 //!
-//! The library has its own groups, cluster names and leases, and nodes of all releases must agree
+//! The library has its own groups, cluster names and leases, and all nodes must agree
 //! on their names. So each service escapes an application name that looks like one of them, and
 //! unescapes it in everything that it returns to the application. All other names are sent
 //! unchanged.

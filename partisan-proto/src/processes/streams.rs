@@ -16,8 +16,7 @@
 //!
 //! **Window.** The receiver chooses the window ([`StreamWindow`]), as in TCP, and it is fixed for
 //! the whole stream. A stream carries at most one window per round trip. A large window costs
-//! memory on both sides, because the sender keeps each piece until it is acknowledged. Senders of
-//! version 0.1.1 use at most [`WINDOW`] pieces of it.
+//! memory on both sides, because the sender keeps each piece until it is acknowledged.
 //!
 //! **Ordering and retries.** Each piece carries its offset. Like any call, it is queued while its
 //! connection is congested. It is refused if a node has too many open calls or the mailbox is full,
@@ -28,7 +27,7 @@
 //!
 //! **Boundaries.** Each piece arrives as it was sent. The tokio driver also *merges* the chunks that
 //! wait for the window, for a receiver that offers to split them again. That offer is the byte 1 in
-//! each acknowledgment, which older senders ignore. A merged piece has the top bit of its offset set.
+//! each acknowledgment, which other senders ignore. A merged piece has the top bit of its offset set.
 //!
 //! **Sharing a lane.** On a congested lane, openings, acknowledgments and other traffic overtake the
 //! queued pieces, with up to half of the bandwidth. What a process sends to the receiver of its

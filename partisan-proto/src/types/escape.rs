@@ -1,6 +1,6 @@
 //! Escapes arbitrary strings so that they are valid process names.
 //!
-//! Nodes before 0.1.3 cannot decode a message that contains an invalid name. Such a string is
+//! A message that contains an invalid name does not decode. Such a string is
 //! therefore sent as [`PREFIX`], followed by the string with its forbidden bytes percent-encoded.
 
 use alloc::format;

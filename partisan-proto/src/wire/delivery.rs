@@ -253,8 +253,7 @@ pub struct Acknowledgement {
     /// number of its newest message.
     ///
     /// The `place` `u64::MAX` is a sentinel. Its sequence number is that of a reliable message
-    /// whose destination process has exited. Nodes before 0.1.2 ignore it, like any unknown
-    /// `place`.
+    /// whose destination process has exited.
     pub newest: Bounded<(u64, u64), MAX_RANGES>,
 }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Custom;
 
-/// The hello bit of a node that has not begun a discovery. Nodes before 0.1.8 set neither bit.
+/// The hello bit of a node that has not begun a discovery.
 pub(crate) const HAS_NO_DISCOVERY: u64 = 1 << 20;
 /// The hello bit of a node that has begun one. A node with either bit reads [`DiscoveryBegan`].
 pub(crate) const HAS_DISCOVERY: u64 = 1 << 21;

@@ -6,7 +6,7 @@
 //! | Knock ------------------> |   the manager wants the peer; the peer's manager decides
 //! | <----- Admitted, Refused  |
 //! | Released ---------------> |   the manager has dropped the peer
-//! | <--------------- Released |   the peer's acknowledgment, since 0.1.5
+//! | <--------------- Released |   the peer's acknowledgment
 //! ```
 //!
 //! A session outside the overlay closes with a handshake, in which both sides send:
@@ -35,7 +35,7 @@ pub(crate) const DIALS_ON_DEMAND: u32 = 1 << 16;
 /// The hello bit with which a connector says that it needs the acceptor as a lease voter.
 pub(crate) const DIALS_VOTER: u32 = 1 << 17;
 /// The hello bit with which a connector says that it can fall back to relaying, so the acceptor
-/// should not evict another session for it. Nodes before 0.1.4 ignore it.
+/// should not evict another session for it.
 pub(crate) const DIALS_PREFERRED: u32 = 1 << 18;
 
 /// The broadcast handler of [`AddressAnnouncement`].

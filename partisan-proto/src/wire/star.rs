@@ -35,7 +35,7 @@ pub enum StarMessage {
     #[doc(alias = "update")]
     News(Box<StarPiece>),
     /// From a server to another server: which clients have attached or detached. From a server to a
-    /// client: which other servers have connected or disconnected. Clients before 0.1.5 ignore it.
+    /// client: which other servers have connected or disconnected.
     Clients {
         /// The clients, or the servers.
         nodes: Bounded<NodeId, MAX_SUMMARY>,

@@ -19,8 +19,7 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError`]. The drain continues after a timeout; call this again to wait for it. A
-    /// node without this kind replies [`Failure::NoProcess`](crate::calls::Failure::NoProcess), and one
-    /// that runs version 0.1.2 [`Failure::NotUnderstood`](crate::calls::Failure::NotUnderstood).
+    /// node without this kind replies [`Failure::NoProcess`](crate::calls::Failure::NoProcess).
     pub async fn drain(
         &self,
         host: impl Into<Recipient>,

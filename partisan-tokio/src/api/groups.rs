@@ -122,8 +122,7 @@ pub enum GroupError {
 /// # Groups, and names for the whole cluster
 impl Node {
     /// Returns a handle to a process group. As for a topic, the name is any text of at most 255
-    /// bytes. Nodes older than 0.1.3 see only the groups whose name is a valid [`ProcessName`],
-    /// other than `partisan.topics` and names that begin with `partisan~`.
+    /// bytes.
     ///
     /// The first use of groups or cluster names on a node starts its group server, which must then
     /// synchronize with the other nodes. So use them early on each node that needs them.

@@ -147,8 +147,7 @@ impl Node {
     /// the caller no longer waits. A running function is never canceled, so one that has waited for
     /// a resource can check this before it continues.
     ///
-    /// Returns `None` in any other task, for a call without a timeout, and for a caller on a node
-    /// older than 0.1.3.
+    /// Returns `None` in any other task, and for a call without a timeout.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
         self.driver.time_left(&REQUEST.try_get().ok()?)

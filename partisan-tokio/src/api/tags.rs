@@ -37,8 +37,8 @@ impl Node {
     }
 
     /// The current tags of all members, including this node. It queries the connected members
-    /// concurrently. For a member that is not connected, does not reply within `deadline` or runs
-    /// an older version, it returns the tags that the member started with.
+    /// concurrently. For a member that is not connected or does not reply within `deadline`,
+    /// it returns the tags that the member started with.
     ///
     /// To route by tags, prefer the [roster](Node::roster). It never falls back to older tags, needs no
     /// queries, and lists all nodes also under a partial view.

@@ -53,8 +53,8 @@ impl Node {
     ///   a context do not.
     /// - A call outside any span begins a new trace, so no trace lives as long as a server.
     /// - Messages, casts and publications carry no context. Neither does a call with a timeout
-    ///   above four hours, one within 320 bytes of the frame limit, or one to a node older than
-    ///   0.1.3. `tracestate` and baggage are not propagated.
+    ///   above four hours, or one within 320 bytes of the frame limit.
+    ///   `tracestate` and baggage are not propagated.
     /// - An `Endpoint` records no spans, but its actors pass the context on to their calls.
     ///   `ActorContext::set_trace` and `Request::with_trace` set it.
     /// - Trace identifiers are random, so a simulated run with an OpenTelemetry layer is not

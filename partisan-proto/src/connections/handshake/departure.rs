@@ -15,7 +15,7 @@ use crate::membership::JoinInfo;
 use crate::types::{Incarnation, Refusal};
 use crate::wire::Hello;
 
-/// The hello bit with which an acceptor says that it has left. Nodes before 0.1.6 ignore it.
+/// The hello bit with which an acceptor says that it has left.
 const HAS_LEFT: u32 = 1 << 15;
 /// How often a new node that joins only one contact refuses one that has left. That takes about two
 /// seconds, in which discovery tries the others.

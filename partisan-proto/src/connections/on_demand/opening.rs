@@ -185,8 +185,7 @@ impl Demands {
             return false;
         }
 
-        // Back off longer from a peer at its limit, because one that runs 0.1.3 evicts a session on
-        // every dial.
+        // Back off longer from a peer at its limit, because its sessions must become idle first.
         let config = &cx.config.on_demand;
         let backoff = match demand.reason {
             ReachError::PeerIsFull => config.idle.max(config.timeout),

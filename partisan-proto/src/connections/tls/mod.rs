@@ -23,7 +23,7 @@
 //!
 //! Without a secret, no proof covers the hellos. So the ALPN protocol name contains a hash of both
 //! hellos ([`tls_protocol`]). TLS authenticates that name, so an attacker cannot strip it. This
-//! needs no extra round trip, and older releases ignore it. With such a peer and no secret, the
+//! needs no extra round trip. If the peer's driver ignores that name and there is no secret, the
 //! hellos are not authenticated.
 
 mod anonymous;

@@ -73,8 +73,7 @@ pub(crate) mod groups {
     pub const GROUP_SERVER: &str = "partisan-groups";
     /// The broadcast handler of the group servers. Every node has it.
     pub const GROUP_HANDLER: &str = "partisan-groups";
-    /// The broadcast handler for messages that servers before 0.1.3 cannot read. Their nodes lack this
-    /// handler, so they forward its messages without delivering them.
+    /// The broadcast handler for presence values, challenges and searches.
     pub(crate) const NEWS_HANDLER: &str = "partisan-news";
     /// The exit reason of the process that loses a conflict over a cluster name.
     pub const NAME_LOST: &str = "another process of the cluster has the same name";

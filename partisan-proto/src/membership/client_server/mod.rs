@@ -33,7 +33,7 @@
 //! About once a minute, a client moves to a server that is up and ranks above one of its own, even
 //! one that it has joined. It connects to the new server before it drops the old one, and keeps the
 //! old session for as long as a monitor, link, call, stream or lease needs it. Without sessions on
-//! demand on both the client and its old server, and before 0.1.5, a client stays until it loses a
+//! demand on both the client and its old server, a client stays until it loses a
 //! server.
 //!
 //! Of the servers that its `join` setting or discovery lists, a client keeps only as many as

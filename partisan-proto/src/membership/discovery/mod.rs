@@ -22,8 +22,8 @@
 //! dial each discovered address once to learn who is there.
 //!
 //! Under HyParView and SCAMP, a node joins the contacts in that ring only up to its *successor*: the
-//! first one that it reaches and that runs a discovery too. A node before 0.1.8 counts as running one,
-//! and so does any node for the first 2 s, because it may be about to begin.
+//! first one that it reaches and that runs a discovery too. Any node counts as running one
+//! for the first 2 s, because it may be about to begin.
 //! A node joins again when its successor changes or fails. It also rejoins each of these contacts that
 //! has not been a member for an hour, which merges a split overlay.
 //!

@@ -3,7 +3,7 @@
 //! The contacts of earlier joins are persisted too, because if all nodes have changed address, a
 //! host name may be the only way to reach one of them. The snapshot format has no field for an
 //! address without a node. A contact is therefore encoded as an entry for this node itself, with
-//! incarnation `NONE` and the contact's addresses. Older releases skip entries for the node itself.
+//! incarnation `NONE` and the contact's addresses.
 
 use alloc::vec::Vec;
 

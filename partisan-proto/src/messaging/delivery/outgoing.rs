@@ -112,8 +112,7 @@ impl Outgoing {
         self.last.max(self.newest.last())
     }
 
-    /// Skips the sequence numbers up to `used`, unless messages are still unacknowledged. Version
-    /// 0.1.0 refuses sequence numbers that are far ahead of a missing one.
+    /// Skips the sequence numbers up to `used`, unless messages are still unacknowledged.
     pub(super) fn skip_to(&mut self, used: u64) {
         if self.messages.is_empty() {
             self.last = self.last.max(used);

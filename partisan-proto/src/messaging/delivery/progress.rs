@@ -8,7 +8,7 @@
 //! - After half of the timeout, a *probe* follows the message. Its confirmation proves that the
 //!   peer has read everything before it, so a dropped message is retransmitted on a busy lane too.
 //!
-//! A probe is the `Down` of a monitor that does not exist. Nodes of all releases confirm it, it
+//! A probe is the `Down` of a monitor that does not exist. Every node confirms it, it
 //! keeps its order with messages, unlike a ping, and interposers do not see it, unlike a call.
 //! Relayed messages have [probes of their own](super::relay_path).
 

@@ -1,14 +1,12 @@
 //! Messages without a receiver. A message is acknowledged only if a mailbox accepts it.
 //!
 //! The core queries the driver just before it delivers. If the destination process has exited, the
-//! core reports that in a regular acknowledgement, under a reserved key that nodes before 0.1.2
-//! ignore.
+//! core reports that in a regular acknowledgement, under a reserved key.
 
 use crate::wire::Destination;
 
 /// The reserved key in [`Acknowledgement::newest`](crate::wire::Acknowledgement::newest) for
-/// messages whose destination process has exited. Nodes before 0.1.2 ignore it, so their messages
-/// expire.
+/// messages whose destination process has exited.
 pub(super) const NO_RECEIVER: u64 = u64::MAX;
 
 /// Whether a missing receiver is gone permanently. This holds only for a process identifier,

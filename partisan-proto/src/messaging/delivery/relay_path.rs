@@ -6,7 +6,7 @@
 //! has arrived. If the path stays silent for `retransmit_most`, the message is retransmitted anyway.
 //!
 //! A probe is an empty acknowledged message for a process that does not exist, and takes a sequence
-//! number. Nodes of all releases answer it: they reject it, or before 0.1.2 they acknowledge it.
+//! number. The receiver answers by rejecting it.
 //!
 //! Once a message is missing, a [congestion window](super::congestion) limits the bytes on the path.
 
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_before_0_1_2_answers_a_probe_by_acknowledging_it() {
+    fn the_acknowledgement_of_a_probe_answers_it_too() {
         let mut sender = Sender::new();
         let message = sender.send(0, NARROW, 1);
         let [(_, probe)] = sender.poll(500)[..] else { panic!() };

@@ -6,7 +6,7 @@
 //! the backlog.
 //!
 //! *Probes* between the frames serve as acknowledgments. A probe is a request to a process that
-//! does not exist, so nodes of all releases reply to it immediately. Its round-trip time and the
+//! does not exist, so the peer replies to it immediately. Its round-trip time and the
 //! bytes ahead of it give the throughput. As in delay-based TCP, the window is what the link
 //! carries in its minimum round-trip time plus a small queueing delay.
 

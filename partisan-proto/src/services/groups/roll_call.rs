@@ -437,7 +437,7 @@ impl GroupServer {
     }
 }
 
-/// Probes a server on the lane that carries the names. Servers of all releases reply `NotHere` at once, because
+/// Probes a server on the lane that carries the names. It replies `NotHere` at once, because
 /// the request names a process of another node.
 ///
 /// The requests of a roll call have no timeout, because one that expired in a backlog would start load shedding.

@@ -19,10 +19,7 @@ pub enum ReachError {
     #[error("{0}")]
     Closed(CloseReason),
     /// The node does not accept sessions on demand.
-    #[error(
-        "it does not accept sessions on demand; set `on_demand.enabled` there, which needs \
-         version 0.1.3"
-    )]
+    #[error("it does not accept sessions on demand; set `on_demand.enabled` there")]
     NotEnabled,
     /// All sessions on demand of this node are in use.
     #[error("all sessions on demand of this node are in use; raise `on_demand.max_sessions`")]

@@ -1,7 +1,7 @@
 //! Encodes a `Vec<u8>` as a CBOR byte string. serde's default, an array of numbers, is twice as
 //! large.
 //!
-//! Both encodings can be decoded by every release, because a reader that expects a sequence also
+//! Either side can decode both encodings, because a reader that expects a sequence also
 //! accepts a byte string.
 
 use alloc::vec::Vec;

@@ -2,14 +2,14 @@
 //!
 //! - **Two forms.** Types such as `IpAddr` and `Uuid` have a compact and a human-readable form.
 //!   Under `tag`, `untagged` and `flatten`, serde expects the human-readable form in every format.
-//!   The writer cannot see these attributes, and older nodes read only the compact form. So a
+//!   The writer cannot see these attributes. So a
 //!   message holds the compact form, plus the [`Replacement`]s that turn it into the other one.
 //! - **`Some` around a null.** CBOR encodes `None`, `Some(None)` and `Some(())` as the same null.
 //!   So a message lists a [`SomeMark`] for each such `Some`, separately for each form.
 //!
 //! The three lists are encoded with postcard and split over a series of CBOR tags, seven bytes per
-//! tag, because tags are the only part of a message that older nodes skip. Nodes that know only the
-//! first list ignore what follows it. A message without such values has no tags.
+//! tag, because tags are the only part of a message that other CBOR readers skip.
+//! A message without such values has no tags.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -54,7 +54,7 @@ pub(super) struct Form<'a> {
 
 impl<'a> Form<'a> {
     /// Returns the compact form of a message, and the human-readable one if that differs. Corrupt
-    /// metadata is ignored, which matches the behavior of older nodes.
+    /// metadata is ignored.
     #[inline]
     pub(super) fn split(message: &'a [u8]) -> (Self, Option<Self>) {
         let plain = || (Self { cbor: message.into(), somes: Vec::new(), is_readable: false }, None);

@@ -81,7 +81,7 @@ const OPTION: &str = "core::option::Option<";
 /// ```
 ///
 /// `Some(())` and `Some(None)` arrive as they were sent, except under `tag`, `untagged` and `flatten`.
-/// There they arrive as `None`, as in JSON, and as everywhere on nodes before 0.1.5. serde
+/// There they arrive as `None`, as in JSON. serde
 /// cannot read `i128` and `u128` under `tag`, `untagged` or `flatten` in any format. A value with
 /// more than 127 levels of structs, sequences, maps and variants is not sent.
 ///
@@ -203,8 +203,8 @@ fn read<T: DeserializeOwned>(message: &[u8], is_in_wrapper: bool) -> Result<T, M
     };
 
     let read_leniently = |form: Form<'_>| match read_form(&form) {
-        // If the type cannot represent a `Some` around a null, retry with `None`, as older nodes
-        // would read it. Do not retry with nested messages, because that takes exponential time.
+        // If the type cannot represent a `Some` around a null, retry with `None`.
+        // Do not retry with nested messages, because that takes exponential time.
         Err((mismatch, false))
             if mismatch.may_be_caused_by_some_mark() && !form.somes.is_empty() =>
         {

@@ -1,7 +1,7 @@
 //! Deserializes the CBOR of a message.
 //!
-//! ciborium writes the messages, and nodes up to 0.1.4 also read them with it. This reader accepts
-//! the same values for the same types, except for a few that ciborium misreads. Unlike ciborium, it
+//! ciborium writes the messages. This reader accepts the same values for the same types as ciborium's,
+//! except for a few that ciborium misreads. Unlike ciborium, it
 //! can restore a `Some` around a null, and it reports which field does not match.
 
 use core::any::type_name;

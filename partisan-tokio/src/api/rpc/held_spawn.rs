@@ -1,7 +1,7 @@
 //! Ends the suspended process of a remote spawn whose future was dropped.
 //!
 //! Only the reply says which process that is. So the request is not canceled: a task waits for the
-//! reply in the caller's place, and kills the process. That works with nodes of every release. The
+//! reply in the caller's place, and kills the process. The
 //! process has neither run nor been linked or monitored, so the caller gets no signal.
 
 use partisan_proto::{ExitReason, NodeId, ProcessId, ProcessName};

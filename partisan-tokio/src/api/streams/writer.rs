@@ -108,7 +108,7 @@ impl Node {
     /// The window counts pieces of up to 64 KiB. While it is full, flushed chunks wait in the writer,
     /// up to two windows of unacknowledged data. They then share pieces, so that frequent flushes,
     /// such as those of `tokio::io::copy`, do not lower the throughput. Each chunk needs a piece of
-    /// its own if the receiver is an `IncomingStream`, runs a release before 0.1.8, or has a
+    /// its own if the receiver is an `IncomingStream`, or has a
     /// `connections.max_frame` below 65 KiB. For such a receiver, copy with a loop of `read` and
     /// `write_all`, which does not flush.
     ///

@@ -179,7 +179,7 @@ impl Default for TlsConfig {
 pub enum EncryptionMode {
     /// The node refuses peers that do not encrypt.
     Required,
-    /// The node encrypts if the peer supports it, which version 0.1.0 does not. With a CA and no
+    /// The node encrypts if the peer does too. With a CA and no
     /// secret, this is the same as `Required`.
     #[default]
     Preferred,

@@ -40,7 +40,7 @@ mod as_text {
     }
 }
 
-/// The messages as 0.1.4 derives them, with an array of numbers for each `Vec<u8>`.
+/// The messages with an array of numbers for each `Vec<u8>`.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename = "dyn Files", rename_all = "lowercase")]
 enum OldCall {

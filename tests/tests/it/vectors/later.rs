@@ -1,6 +1,4 @@
-//! Vectors of messages that were added after 0.1.0.
-//!
-//! All other vectors contain messages as 0.1.0 writes them.
+//! Vectors of the messages of optional features, such as TLS, flow control and leases.
 
 use partisan_proto::types::{Refusal, RequestId, Serial};
 use partisan_proto::wire::{

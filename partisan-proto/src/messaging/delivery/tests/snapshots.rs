@@ -127,8 +127,6 @@ fn the_newest_value_arrives_after_its_sender_was_restored() {
     }
 }
 
-/// The receiver may run version 0.1.0, which treats a known sequence number as a duplicate even if
-/// the content differs.
 #[test]
 fn an_acknowledgement_of_unused_numbers_causes_one_retransmission() {
     let mut net = cluster(2);

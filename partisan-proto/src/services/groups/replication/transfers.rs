@@ -12,7 +12,7 @@
 //! | Any other, within the first page | The first page |
 //! | Any other | Only the record's state, because another server may be sending a snapshot. If the version then stands still, a [`rewind`] and the first page. |
 //!
-//! Servers of all releases follow these answers. While a snapshot progresses, its sender keeps the tombstones of the
+//! While a snapshot progresses, its sender keeps the tombstones of the
 //! leaves since its first page, so that a snapshot which takes longer than their lifetime need not begin again.
 
 use alloc::vec;

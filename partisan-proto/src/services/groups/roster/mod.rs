@@ -47,7 +47,7 @@ use crate::types::{
     read_whole,
 };
 
-/// The hidden group. Earlier releases do not reserve it, so it has a name that no program has.
+/// The hidden group. Its suffix keeps it from colliding with a group of the application.
 pub(super) const ROSTER_GROUP: &str = "partisan.roster.9dc4e7b1";
 /// How long a node without any peer keeps listing the others.
 pub(super) const ISOLATION_TIMEOUT: Duration = Duration::from_secs(15);

@@ -81,7 +81,7 @@ impl Shard {
         }
         let now = cx.now();
         if let Some(reason) = self.crash_loops.cause_of_delay(now, &key) {
-            // Routers of every release keep their requests after this error, and ask again.
+            // Routers keep their requests after this error, and ask again.
             return Err(KeyedError::Failed(Failure::Exited(reason.clone())));
         }
 

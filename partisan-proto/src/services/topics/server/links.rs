@@ -522,7 +522,7 @@ impl TopicServer {
     /// Drops a departed server without a gap, if this one is new and has only heard of it. Broadcast
     /// caches replay the starts and ends of earlier servers to a new node. During the catch-up, the
     /// outcome is the same as if this server had started a moment later. After it, this applies only to
-    /// older nodes with which there has never been any contact.
+    /// nodes that started earlier, and with which there has never been any contact.
     fn forget_if_never_met(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
         let Some(peer) = self.peers.get(&server) else { return };
         let window = if peer.is_stranger && server.birth < cx.me().birth {

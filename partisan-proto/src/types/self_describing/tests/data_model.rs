@@ -79,7 +79,7 @@ impl<T: Debug> PartialEq for ByText<T> {
     }
 }
 
-/// Decodes the compact form with ciborium, as nodes before 0.1.5 do.
+/// Decodes the compact form with ciborium.
 fn read_by_ciborium<T: DeserializeOwned>(payload: &[u8]) -> Option<T> {
     let mut rest = read_whole::<&[u8]>(payload).unwrap();
     let (_, value): (Option<String>, T) = ciborium::from_reader(&mut rest).ok()?;
@@ -132,7 +132,7 @@ proptest! {
     }
 
     #[test]
-    fn older_nodes_decode_a_message_like_plain_cbor(data in data()) {
+    fn ciborium_decodes_a_message_like_plain_cbor(data in data()) {
         let payload = write_whole(&SelfDescribing(&data)).unwrap();
         let mut plain = Vec::from(MARK);
         ciborium::into_writer(&((), &data), &mut plain).unwrap();
@@ -164,7 +164,7 @@ proptest! {
         compare!((), bool, u8, i64, u128, i128, f32, char, String, Option<u8>);
         compare!(BTreeMap<String, bool>, Choice, Record, Value);
         compare!(ciborium::tag::Captured<bool>);
-        // Older nodes misread the digits of a bignum as a byte string.
+        // ciborium misreads the digits of a bignum as a byte string.
         if !has_large_number(&value) {
             compare!(bytes::Bytes, Vec<u8>, Vec<Value>);
         }

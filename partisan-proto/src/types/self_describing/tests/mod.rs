@@ -274,9 +274,9 @@ fn long_texts_and_bytes_are_read() {
     assert_eq!(transcode(BTreeMap::from([(&*long, 1), ("to", 2)])), Ok(Plain { to: 2 }));
 }
 
-/// Older nodes write and read messages with ciborium alone.
+/// A tool may write and read messages with ciborium alone.
 #[test]
-fn old_and_new_nodes_read_each_others_compact_forms() {
+fn ciborium_and_our_codec_read_each_others_compact_forms() {
     let value = Plain { to: "10.0.0.1:9".parse::<SocketAddr>().unwrap() };
     let payload = write_whole(&SelfDescribing(&value)).unwrap();
     let mut rest = read_whole::<&[u8]>(&payload).unwrap().strip_prefix(&MARK).unwrap();
