@@ -73,9 +73,14 @@ fn holds(line: &str, word: &str) -> bool {
 fn tests_never_sleep() {
     let words = ["thread::sleep", "time::sleep", "sleep(Duration"];
     let advice = "use virtual time, or await a condition with a deadline";
-    check(|source| ban(source, source.tests_at..source.code.len(), &words, advice));
+    check(|source| match source.path.starts_with(UPGRADE) {
+        true => Vec::new(),
+        false => ban(source, source.tests_at..source.code.len(), &words, advice),
+    });
 }
 
+/// The rolling upgrade paces the traffic of real processes. None of its checks depends on a delay.
+const UPGRADE: &str = "tests/benches/upgrade/";
 /// Async servers, which use a lock from `std`. They are behind a cargo feature, and the node does
 /// not use them.
 const ASYNC_SERVERS: &str = "partisan-proto/src/processes/behaviour/async_server/";
