@@ -86,7 +86,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The public API is compared with the commit of each release.
+          # The public API is compared with the commit of the last release.
           fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install "$LINT_TOOLCHAIN" --profile minimal --component clippy,rustfmt
