@@ -162,3 +162,22 @@ fn of_two_lease_servers_the_node_keeps_the_named_one_or_else_the_first() {
         assert_eq!(world.processes(0), [servers[kept]]);
     }
 }
+
+#[test]
+fn a_lease_server_that_ends_with_the_one_it_replaces_leaves_its_place_free() {
+    let mut world = watched(0, Config::default());
+    world.add_node();
+    let voters = LeaseOptions::single_node(world.hosts()[0].name());
+    let mut spawn = |options| {
+        let server = Box::new(ServerProcess::new(LeaseServer::new(voters.clone())));
+        let process = world.spawn_with(0, server, options).unwrap();
+        world.run_for(LEASE);
+        process
+    };
+
+    let link = Some(spawn(SpawnOptions::default()).serial);
+    let name = Some(ProcessName::new(LEASE_SERVER).unwrap());
+    spawn(SpawnOptions { name, link, ..SpawnOptions::default() });
+    let third = spawn(SpawnOptions::default());
+    assert_eq!(world.processes(0), [third]);
+}

@@ -87,8 +87,8 @@ impl Connections {
         }
     }
 
-    /// Sends a flow control message to a peer, if the peer supports flow control. It travels on the
-    /// membership connection, so it never queues behind application messages.
+    /// Sends a flow control message to a peer. It travels on the membership connection,
+    /// so it never queues behind application messages.
     /// [`mailbox`](crate::processes::mailbox) decides when a receiver asks a peer to pause.
     pub(crate) fn send_flow_control(
         &self,

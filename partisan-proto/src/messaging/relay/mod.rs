@@ -12,7 +12,7 @@
 //!    the reverse path of the newest broadcast of the target's services. An answer to a topic
 //!    server's first round prefers that path, because the other may be old and lead through a node that hangs.
 //!    An answer to any round prefers it to the manager's hop, which stays the same while it hangs.
-//!    A mix of these paths can loop, as through an older relay, and is then invalidated.
+//!    A mix of these paths can loop, and is then invalidated.
 //! 4. It floods the message to all neighbors except the previous hop. The target sends a `Found`
 //!    notice back along the path of the first copy, and later messages use only that path. In a
 //!    full mesh all nodes have a copy after one hop, so each forwards it to only three.

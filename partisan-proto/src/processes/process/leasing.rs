@@ -354,7 +354,8 @@ impl Processes {
             let surplus = if is_named { first } else { owner };
             let reason = ExitReason::from_text("this node has another lease server; use that one");
             self.kill(cx, transport, surplus, reason);
-            if !is_named {
+            // The exit of the first may have ended the new one through a link.
+            if !self.is_alive(owner) {
                 return;
             }
         }

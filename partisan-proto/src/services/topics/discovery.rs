@@ -1,7 +1,7 @@
 //! How a topic server discovers the others.
 //!
 //! It asks each connected node directly, because a subscription must wait for exactly those that
-//! run a server. A node without one answers that there is no such process, whatever its release.
+//! run a server. A node without one answers that there is no such process.
 //! All servers also enlist in the [`Directory`], which reports the starts and deaths of those that
 //! are not directly connected. It may lag seconds behind a new server's first message, so that
 //! server is *provisional* until the directory lists it.

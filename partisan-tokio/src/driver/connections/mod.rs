@@ -65,7 +65,7 @@ pub(crate) enum Gate {
 pub(crate) struct PeerLane {
     pub(crate) peer: NodeId,
     pub(crate) channel: ChannelId,
-    /// The session, if the peer supports flow control, so that a full mailbox can ask it to pause.
+    /// The session, so that a full mailbox can ask it to pause.
     pub(crate) session: Option<Epoch>,
 }
 

@@ -35,7 +35,7 @@ fn connected(peers: &[u64]) -> Server {
     server
 }
 
-/// The records of a server that has only announced its release.
+/// The records of a server that has only announced itself.
 fn announced(node: u64) -> Records {
     let mut records = records(node);
     let place = gossip_name(NodeId::from_u64(node));
