@@ -31,7 +31,8 @@ pub(crate) struct Script {
     statuses: Vec<(u8, Status)>,
 }
 
-/// A node's progress with the messages of one origin, as a peer reports it.
+/// A node's progress with the messages of one origin, as a peer reports it. With a high `kind`, the peer
+/// also acknowledges or cancels a request.
 #[derive(Debug, Arbitrary)]
 struct Status {
     receiver: bool,
@@ -76,6 +77,17 @@ type WireTraffic = (u64, u64, Vec<(HandlerId, u64)>);
 
 impl Custom for WireStatus {
     const NAME: &str = "partisan.flow";
+}
+
+/// The wire format of what a node tells the source of a backlog.
+#[derive(Serialize, Deserialize)]
+enum WireFetch {
+    Arrived(MessageId),
+    Cancel(Instance),
+}
+
+impl Custom for WireFetch {
+    const NAME: &str = "partisan.fetch";
 }
 
 #[derive(Debug, Arbitrary)]
@@ -227,6 +239,14 @@ impl Harness {
             vec![progress],
         );
         let message = ControlMessage::custom(&status).expect("a short status");
+        self.receive(usize::from(receiver), 0, Frame::Control(message));
+
+        let fetch = match kind / 64 {
+            0 | 1 => return,
+            2 => WireFetch::Arrived(MessageId { origin, sequence: first }),
+            _ => WireFetch::Cancel(origin),
+        };
+        let message = ControlMessage::custom(&fetch).expect("a short message");
         self.receive(usize::from(receiver), 0, Frame::Control(message));
     }
 

@@ -157,7 +157,7 @@ pub struct CacheConfig {
     pub bytes: usize,
     /// How long a message stays in the cache. Default 120 s. That is longer than the node needs to
     /// detect a dead connection. A backlog stays longer, within the other two limits, while a slow neighbor
-    /// that has requested it is catching up. New nodes get it too during that time.
+    /// that has requested it is catching up. No other node gets it during that time.
     #[serde(with = "duration_text")]
     pub age: Duration,
 }

@@ -23,7 +23,7 @@ use crate::types::{
     Channels, ConnectionId, Duration, Epoch, Incarnation, Instance, Instant, NodeId, NodeName,
     NodeSpec,
 };
-use crate::wire::{BASELINE_FEATURES, Frame};
+use crate::wire::{BASELINE_FEATURES, FEATURE_FETCH, Frame};
 
 /// The time at which a test begins.
 const START: Instant = Instant::from_secs(1);
@@ -52,7 +52,7 @@ impl Environment {
         let max_frame = 1 << 20;
         let reads_lz4 = false;
         let routes = PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels };
-        self.routes.up(routes, BASELINE_FEATURES);
+        self.routes.up(routes, BASELINE_FEATURES | FEATURE_FETCH);
     }
 }
 

@@ -273,7 +273,7 @@ impl Parts<'_> {
             ControlMessage::OnDemand(message) => {
                 transport.connections.on_demand_message(cx, self.optional, from.node, *message);
             }
-            status if Broadcasts::is_status(&status) => {
+            status if Broadcasts::is_status(cx.routes, from.node, &status) => {
                 self.broadcast.receive_status(cx, from.node, status);
             }
             retraction if DiscoveryFlag::is_retraction(cx, from.node, &retraction) => {

@@ -117,7 +117,7 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
                 self.connections.on_flow(cx, peer.node, message);
                 self.broadcast.on_drained(cx, peer.node);
             }
-            Frame::Control(status) if Broadcasts::is_status(&status) => {
+            Frame::Control(status) if Broadcasts::is_status(cx.routes, peer.node, &status) => {
                 self.broadcast.receive_status(cx, peer.node, status);
             }
             Frame::Control(message) => {

@@ -54,6 +54,7 @@ mod control;
 mod custom;
 mod delivery;
 mod discovery;
+mod fetch;
 mod flow;
 mod frame;
 pub(crate) mod frames;
@@ -104,6 +105,7 @@ pub use delivery::{
     NewestHeader, ReliableHeader, Terms,
 };
 pub(crate) use discovery::{DiscoveryBegan, HAS_DISCOVERY, HAS_NO_DISCOVERY};
+pub(crate) use fetch::{FEATURE_FETCH, FETCH_ACK_INTERVAL, FetchMessage};
 pub use flow::{FEATURE_FLOW, FlowMessage, ReceiverId};
 pub use frame::{
     Decoded, FRAME_PREFIX, Frame, MAX_HELLO_FRAME, MIN_FRAME_LIMIT, compress_frame, decode, encode,

@@ -7,7 +7,7 @@
 //!
 //! A marked message expires at 1.5 times `cache.age`, so that one that is fetched at the last moment still
 //! reaches the nodes further on. The spacing of marks and the cleanup timer each add up to a quarter. Only a
-//! message that is owed to a slow neighbor stays longer. New nodes can fetch it meanwhile too.
+//! message that a slow neighbor is fetching stays longer, and it is offered to no other.
 
 use alloc::vec::Vec;
 
@@ -15,7 +15,7 @@ use super::env::Env;
 use super::log::{Cache, Log};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Bounded, Duration, Instance, Instant, MessageId, NodeId};
-use crate::wire::{AgeMessage, ControlMessage, MAX_HOLDINGS, Range};
+use crate::wire::{AgeMessage, MAX_HOLDINGS, Range};
 
 /// The maximum number of marks. Beyond it, messages count from their arrival.
 const MAX_MARKS: usize = 1 << 14;
@@ -62,7 +62,7 @@ impl Ages {
             }
         }
         if !origins.is_empty() {
-            send(cx, from, &AgeMessage::Request(Bounded::from_first(origins)));
+            cx.send_custom_message(from, &AgeMessage::Request(Bounded::from_first(origins)));
         }
     }
 
@@ -169,12 +169,9 @@ fn thin_out(marks: &mut Vec<Mark>, spacing: Duration) {
 fn send_marks(cx: &mut Env<'_>, node: NodeId, marks: &[Mark]) {
     let to_wire = |(id, age): &Mark| (*id, u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
     for chunk in marks.chunks(MAX_HOLDINGS) {
-        send(cx, node, &AgeMessage::Ages(Bounded::from_first(chunk.iter().map(to_wire))));
-    }
-}
-
-fn send(cx: &mut Env<'_>, node: NodeId, message: &AgeMessage) {
-    if let Ok(message) = ControlMessage::custom(message) {
-        cx.send(node, message);
+        cx.send_custom_message(
+            node,
+            &AgeMessage::Ages(Bounded::from_first(chunk.iter().map(to_wire))),
+        );
     }
 }

@@ -8,7 +8,7 @@ use super::handlers::Handlers;
 use crate::interface::{BroadcastTimer, Context, Timer};
 use crate::types::log::Scope;
 use crate::types::{Duration, NodeId, NodeName, Random};
-use crate::wire::{ControlMessage, PlumtreeMessage};
+use crate::wire::{ControlMessage, Custom, PlumtreeMessage};
 
 /// What an [`Env`] adds to the node's context.
 #[derive(Debug)]
@@ -40,6 +40,13 @@ impl Resources {
 impl Env<'_> {
     pub(crate) fn send_plumtree(&mut self, node: NodeId, message: PlumtreeMessage) {
         self.send(node, ControlMessage::Plumtree(message));
+    }
+
+    /// Sends a value whose bounded lists keep it below the size limit.
+    pub(crate) fn send_custom_message(&mut self, node: NodeId, value: &impl Custom) {
+        if let Ok(message) = ControlMessage::custom(value) {
+            self.send(node, message);
+        }
     }
 
     pub(crate) fn schedule(&mut self, timer: BroadcastTimer, after: Duration) {

@@ -78,6 +78,18 @@
 //! minimum rate together. The core's `Overlay` hears from a neighbor only after the payloads that
 //! it has queued, so with a minimum rate of 0 it waits up to a minute for a neighbor that hangs.
 //!
+//! # Repairs
+//!
+//! A node fetches each sender's backlog from one neighbor at a time (`repair/fetch.rs`), which sends it within
+//! a congestion window (`flow/fetch_window.rs`). On a fast link, the window needs five round trips for 5 MB.
+//!
+//! A dead neighbor costs one timeout. If it has said that a large message is in transit, the node waits until
+//! the connection closes, for at most a quarter of `cache.age`.
+//!
+//! A requested backlog outlasts `cache.age` until the node has made no progress for that long, or has fallen
+//! another 1 MiB behind (`flow/holds.rs`). A sender also lets more than 1 MiB of its own backlog expire while
+//! it is waiting for a slow receiver.
+//!
 //! # Losses
 //!
 //! A node whose `connections.max_frame` is too small for a broadcast never gets it, and neither do
@@ -117,7 +129,7 @@
 //!
 //! | Part | Memory |
 //! |---|---|
-//! | The cache | 18 MiB, or twice that while a new neighbor fetches it |
+//! | The cache | 18 MiB, or twice that while a neighbor fetches it |
 //! | The window of each of n busy senders | 18 MiB / n, but at least 16 KiB, plus one message. A sender that starts has 1 MiB for the first round trip. When more senders start, the earlier windows shrink gradually. A node that joins far ahead of a slow subscriber can gradually hold up to 38 MiB of a sender. |
 //! | The node's own unacknowledged broadcasts | 19 MiB, plus one message |
 //! | A full `Overflow::Wait` subscriber or store | Its own limit (for a subscriber, `driver.mailbox_bytes`), plus the windows of its senders, up to 1 MiB for each quiet one, and what neighbors flush at their shutdown. Keep `driver.overflow_bytes` above that, because connections otherwise stop reading. |
@@ -185,7 +197,8 @@ use crate::types::{
     Seed,
 };
 use crate::wire::{
-    AgeMessage, BroadcastMessage, ControlMessage, Custom, FlowStatus, PlumtreeMessage,
+    AgeMessage, BroadcastMessage, ControlMessage, Custom, FEATURE_FETCH, FetchMessage, FlowStatus,
+    PlumtreeMessage,
 };
 
 /// A node's broadcast component. Until the [`Engine`] is allocated on first use, it holds little
@@ -355,9 +368,11 @@ impl Broadcasts {
         self.step(cx, |engine, cx| engine.on_plumtree(cx, from, message));
     }
 
-    /// Whether a custom message is a status of flow control, or about ages.
-    pub(crate) fn is_status(message: &ControlMessage) -> bool {
-        is_named(message, FlowStatus::NAME) || is_named(message, AgeMessage::NAME)
+    /// Whether a peer's custom message is a status of flow control, or about ages or fetches.
+    pub(crate) fn is_status(routes: &Routes, from: NodeId, message: &ControlMessage) -> bool {
+        is_named(message, FlowStatus::NAME)
+            || is_named(message, AgeMessage::NAME)
+            || (is_named(message, FetchMessage::NAME) && routes.has_feature(from, FEATURE_FETCH))
     }
 
     /// Handles a message for which [`Broadcasts::is_status`] holds.
@@ -369,10 +384,9 @@ impl Broadcasts {
     ) {
         self.activate(cx, Some(from));
         self.step(cx, |engine, cx| {
-            let outcome = match is_named(&message, AgeMessage::NAME) {
-                true => message.into_custom().map(|ages| engine.on_ages(cx, from, ages)),
-                false => message.into_custom().map(|status| engine.on_status(cx, from, &status)),
-            };
+            let outcome = (message.into_custom().map(|status| engine.on_status(cx, from, &status)))
+                .or_else(|other| other.into_custom().map(|fetch| engine.on_fetch(cx, from, fetch)))
+                .or_else(|other| other.into_custom().map(|ages| engine.on_ages(cx, from, ages)));
             cx.counters.forged += u64::from(outcome.is_err());
         });
     }

@@ -22,8 +22,10 @@ const ROUND_TRIP: Duration = ms(60);
 const TIMEOUT: Duration = ms(250);
 /// The holder that the joiner asks first.
 const FIRST_ASKED: usize = 1;
-/// From about this age on, a probe comes too late for caches that keep a backlog for 20 s.
-const LAST_CHANCE: Duration = ms(23_000);
+/// The round trips in which the fetch window grows to the whole of [`BACKLOG`].
+const FLIGHTS: u32 = 3;
+/// From about this age on, a second request comes too late for caches that keep a backlog for 20 s.
+const LAST_CHANCE: Duration = ms(23_120);
 
 #[derive(Clone, Copy)]
 struct Backlog {
@@ -140,11 +142,11 @@ fn repair_times(
 }
 
 #[test]
-fn a_dead_first_neighbor_costs_one_timeout_and_the_round_trip_of_a_probe() {
+fn a_dead_first_neighbor_costs_one_timeout() {
     let (healthy, dead) =
         repair_times(BACKLOG, |simulation, holder, _| simulation.network().crash(holder.id()));
-    assert!(healthy <= ROUND_TRIP + ms(10), "{healthy:?}");
-    assert!(dead > 2 * ROUND_TRIP && dead <= healthy + TIMEOUT + ROUND_TRIP + ms(10), "{dead:?}");
+    assert!(healthy <= FLIGHTS * ROUND_TRIP + ms(10), "{healthy:?}");
+    assert!(dead > healthy + ROUND_TRIP && dead <= healthy + TIMEOUT + ms(10), "{dead:?}");
 }
 
 /// So far away, the first requests arrive before the lanes are open. That takes one more round trip.
@@ -155,21 +157,22 @@ fn a_late_lane_delays_a_backlog_only_until_it_opens() {
         let backlog = Backlog { latency, members, ..BACKLOG };
         let (healthy, dead) =
             repair_times(backlog, |simulation, holder, _| simulation.network().crash(holder.id()));
-        assert!(healthy > 2 * latency + ms(10) && healthy <= 4 * latency, "{healthy:?}");
+        let transfer = FLIGHTS * 2 * latency;
+        assert!(healthy > transfer + ms(10) && healthy <= transfer + 2 * latency, "{healthy:?}");
         assert!(dead <= healthy + TIMEOUT + 2 * latency, "{healthy:?}, {dead:?}");
     }
 }
 
-/// The holder says that such messages are in transit, which holds only for the probe.
+/// The second holder says that such messages are in transit.
 #[test]
-fn a_probe_of_large_messages_does_not_delay_the_rest() {
+fn a_dead_first_neighbor_costs_no_more_if_the_messages_are_large() {
     let backlog = Backlog { count: 20, size: 33_000, ..BACKLOG };
     let (healthy, dead) =
         repair_times(backlog, |simulation, holder, _| simulation.network().crash(holder.id()));
-    assert!(dead > healthy && dead <= healthy + TIMEOUT + 2 * ROUND_TRIP, "{healthy:?}, {dead:?}");
+    assert!(dead > healthy && dead <= healthy + TIMEOUT + ms(10), "{healthy:?}, {dead:?}");
 }
 
-/// The probe is large enough to make the origin look busy.
+/// The backlog is large enough to make the origin look busy.
 #[test]
 fn a_slow_neighbor_does_not_take_the_backlog_back() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
@@ -186,7 +189,6 @@ fn a_slow_neighbor_does_not_take_the_backlog_back() {
     });
 }
 
-/// The probe alone takes ten seconds.
 #[test]
 fn a_slow_neighbor_replaces_a_dead_one_before_its_cache_expires() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
@@ -208,8 +210,9 @@ fn a_fast_neighbor_takes_over_from_a_slow_one() {
             let limit = Some(*speed);
             simulation.network().limit_region_bandwidth(&[holder.id()], &[joiner.id()], limit);
         });
-        let max = healthy + TIMEOUT + ROUND_TRIP + ms(10);
-        assert!(slow > 2 * ROUND_TRIP && slow <= max, "{slow:?} at {speed} bytes/s");
+        // The node checks at intervals of 500 ms whether the tenure of 1 s has ended.
+        let max = healthy + ms(1_500);
+        assert!(slow > healthy && slow <= max, "{slow:?} at {speed} bytes/s");
     }
 }
 
@@ -315,7 +318,7 @@ async fn count_duplicates(simulation: &Simulation, count: u64, interval: Duratio
     Ok(counters.duplicates)
 }
 
-/// The neighbor seems to answer its probe alone, because its next messages take seconds to arrive.
+/// Each message takes a second to arrive.
 #[test]
 fn a_slow_neighbor_is_not_asked_again_for_the_backlog_that_it_is_sending() {
     Sweep::new(tier::seeds(0..3)).deadline(HOUR).once().run(
@@ -379,10 +382,10 @@ fn a_stream_that_is_too_fast_for_its_link_still_expires() {
     );
 }
 
-/// One of the runs has the caches expire between the probe and the request for the rest.
+/// One of the runs has the caches expire between the first window and the rest.
 #[test]
-fn a_backlog_does_not_expire_after_its_probe() {
-    let probed_runs = AtomicUsize::new(0);
+fn a_backlog_does_not_expire_after_its_request() {
+    let served_runs = AtomicUsize::new(0);
     for delay in (0..4).map(|step| ms(40 * step)) {
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
             let backlog = Backlog { age: LAST_CHANCE + delay, max_age: 20 * SECOND, ..BACKLOG };
@@ -394,9 +397,9 @@ fn a_backlog_does_not_expire_after_its_probe() {
             // The oldest message has expired one cleanup earlier.
             let received = scene.received();
             assert!(received == 0 || received == COUNT - 1, "{received} after {delay:?}");
-            probed_runs.fetch_add(usize::from(received > 0), Ordering::Relaxed);
+            served_runs.fetch_add(usize::from(received > 0), Ordering::Relaxed);
             Ok(())
         });
     }
-    assert!((1..4).contains(&probed_runs.into_inner()), "the runs must span the expiry");
+    assert!((1..4).contains(&served_runs.into_inner()), "the runs must span the expiry");
 }

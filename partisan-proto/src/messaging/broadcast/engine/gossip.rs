@@ -33,7 +33,7 @@ impl Engine {
         if let Some(link) = self.flow.link_mut(from) {
             link.on_payloads(bytes);
         }
-        self.repair.on_payloads(from, bytes);
+        self.repair.on_payloads(cx, from, messages, bytes);
         self.receive_runs(cx, from, messages, is_link);
     }
 
@@ -163,7 +163,7 @@ impl Engine {
         let id = run[0].id;
         check_repeated(cx, &self.log, from, run);
         cx.counters.duplicates += message_count(run) as u64;
-        self.repair.on_duplicate(cx, from, run, self.trees.has_own(id.origin));
+        self.repair.on_duplicate(cx, from, id, self.trees.has_own(id.origin));
 
         // With a supplier, these were in flight when it took over.
         let is_expected = self.flow.windows().supplier(id.origin).is_some();

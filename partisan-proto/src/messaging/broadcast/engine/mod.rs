@@ -137,12 +137,10 @@ impl Engine {
     /// Expires old messages, unused trees and idle flows.
     fn on_cleanup_timer(&mut self, cx: &mut Env<'_>) {
         self.is_cleanup_scheduled = false;
-        let mut owed = self.flow.review_debts(cx, &self.log);
-        // A sender that waits for a slow receiver could otherwise wait for the whole transfer.
-        if self.admission.held_back_by().is_some() {
-            owed.remove(&cx.me.instance);
-        }
-        self.log.cache_mut().expire_except(owed, cx.now, &cx.config.broadcast.cache);
+        self.repair.forget_requests(cx, self.log.seen());
+        let is_held_back = self.admission.held_back_by().is_some();
+        let held = self.flow.review_holds(cx, &self.log, is_held_back);
+        self.log.cache_mut().expire_except(held, cx.now, &cx.config.broadcast.cache);
         self.ages.expire(cx.now, self.log.cache_mut(), cx.config.broadcast.cache.age);
         self.trees.expire(cx);
         self.retire_flows(cx);
@@ -159,10 +157,13 @@ impl Engine {
         }
     }
 
-    fn retire_flows(&mut self, cx: &Env<'_>) {
+    fn retire_flows(&mut self, cx: &mut Env<'_>) {
         let handing_over = self.handing_over(cx);
         let is_needed = |origin| self.repair.has_gap(origin) || handing_over.contains(&origin);
-        self.flow.retire_flows(cx, &self.log, is_needed);
+        for (origin, supplier) in self.flow.retire_flows(cx, &self.log, is_needed) {
+            self.trees.on_supplier_ended(cx, origin, supplier);
+            self.repair.on_supplier_ended(cx);
+        }
     }
 
     /// Asks the neighbors for their acknowledgments, and tells them not to rely on this node.

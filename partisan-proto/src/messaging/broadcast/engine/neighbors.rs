@@ -51,10 +51,7 @@ impl Engine {
                     link.on_round_trip(span);
                 }
             }
-            Change::LaneOpened { node } => {
-                self.flow.resume_requests(cx, &self.log, node);
-                self.flow.send_unsent(cx, &mut self.log, node);
-            }
+            Change::LaneOpened { node } => self.flow.send_unsent(cx, &mut self.log, node),
             Change::LaneClosed { node, .. } => self.on_lane_closed(cx, node),
             Change::PeerDown { instance, ref reason, .. } => {
                 if matches!(reason, CloseReason::Stopped | CloseReason::Left) {

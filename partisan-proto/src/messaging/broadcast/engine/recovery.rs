@@ -5,13 +5,13 @@ use crate::interface::Notification;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::links::{Links, is_draining};
 use crate::messaging::broadcast::log::{Loss, Overflow};
-use crate::messaging::broadcast::repair::{Decision, MIN_PROBE, send_holdings};
+use crate::messaging::broadcast::repair::{Decision, send_holdings};
 use crate::messaging::broadcast::run::numbers_in;
 use crate::types::log::debug;
 use crate::types::{HandlerId, Instance, MessageId, NodeId};
 use crate::wire::{
-    AgeMessage, FlowStatus, Graft, Holdings, PlumtreeMessage, Progress, Range, StatusKind, TreeId,
-    Wanted,
+    AgeMessage, FetchMessage, FlowStatus, Graft, Holdings, PlumtreeMessage, Progress, Range,
+    StatusKind, TreeId, Wanted,
 };
 
 impl Engine {
@@ -52,6 +52,7 @@ impl Engine {
             }
             PlumtreeMessage::Holdings(Holdings { answer: wants_reply, ranges }) => {
                 self.ages.on_holdings(cx, &self.log, from, &ranges);
+                self.repair.measure_holder(cx, self.log.seen(), from, &ranges);
                 for Range { origin, first, last } in ranges {
                     self.check_own_number(cx, origin, last);
                     let path = path(&self.trees, &self.flow, origin);
@@ -71,9 +72,8 @@ impl Engine {
             self.trees.on_graft(cx, from, tree);
         }
 
-        // If this is a probe, the request for the rest of the backlog follows.
-        if graft.wanted.len() >= MIN_PROBE {
-            self.log.cache_mut().defer_expiry(cx.now + cx.config.broadcast.cache.age / 4);
+        if let Some(first) = graft.wanted.first() {
+            self.flow.hold(cx.now, self.log.cache_mut(), from, first.id);
         }
 
         let own = matches!(graft.tree, Some(TreeId::Own(_)));
@@ -87,7 +87,11 @@ impl Engine {
             can_fetch
         });
         self.set_query_timer(cx);
-        self.flow.send_unsent(cx, &mut self.log, from);
+        self.flow.answer_request(cx, &mut self.log, from);
+    }
+
+    pub(crate) fn on_fetch(&mut self, cx: &mut Env<'_>, from: NodeId, message: FetchMessage) {
+        self.flow.on_fetch(cx, &mut self.log, from, message);
     }
 
     pub(crate) fn on_ages(&mut self, cx: &mut Env<'_>, from: NodeId, message: AgeMessage) {
@@ -115,6 +119,7 @@ impl Engine {
         match (&status.kind, &status.origins[..]) {
             (StatusKind::Request(list), [only]) => {
                 self.flow.on_range_request(cx, &self.log, from, only.origin, numbers_in(list));
+                self.flow.answer_request(cx, &mut self.log, from);
             }
             (StatusKind::NotFound(list), [only]) => {
                 let seen = self.log.seen_mut();
@@ -211,7 +216,7 @@ impl Engine {
     fn perform(&mut self, cx: &mut Env<'_>, origin: Instance, decision: Option<Decision>) {
         let Some(decision) = decision else { return };
         match decision {
-            Decision::Graft { node, tree, named } => {
+            Decision::Graft { node, tree, named, rest } => {
                 let tree = tree.filter(|_| !is_draining(cx, node));
                 if let Some(tree) = tree {
                     debug!(
@@ -224,6 +229,7 @@ impl Engine {
                     self.trees.graft(cx, node, tree);
                 }
                 self.repair.send_grafts(cx, node, tree, origin, &named);
+                self.flow.send_ranges(cx, &self.log, node, StatusKind::Request, origin, &rest);
             }
             Decision::Supply { node, named, rest } => {
                 // A neighbor that has only history may be behind, so it must not replace the live path.

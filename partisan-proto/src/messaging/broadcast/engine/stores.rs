@@ -102,7 +102,7 @@ impl Engine {
     fn on_answer(&mut self, cx: &mut Env<'_>, answer: Answer) {
         match answer {
             Answer::Fetch { to, message, is_found: true } => {
-                self.flow.send_requested(cx, &self.log, to, message);
+                self.flow.send_stored(cx, &self.log, to, message);
             }
             Answer::Fetch { to, message, .. } => send_not_found(cx, to, alloc::vec![message.id]),
             Answer::Staleness { id, is_stale } => {

@@ -164,11 +164,13 @@ fn backlogged_link(
 ) -> Option<&Link> {
     let are_all_skipped = flow.links.values().all(|link| link.meter.is_skipped);
     let mut links = flow.links.values().filter(|link| are_all_skipped || !link.meter.is_skipped);
-    let end = flow.windows.all.get(&me)?.pins.end();
+    let own = flow.windows.all.get(&me)?;
+    let end = own.pins.end();
     let unacknowledged =
         |link: &Link| link.cursors.get(&me).map(|it| end.saturating_sub(it.offset));
     let has_taken_all = |link: &Link| {
-        !link.has_unsent(me) && (link.is_child(me, &is_eager) || unacknowledged(link) == Some(0))
+        !link.has_queue(me, own.pins.weight())
+            && (link.is_child(me, &is_eager) || unacknowledged(link) == Some(0))
     };
     if links.clone().any(has_taken_all) {
         return None;
@@ -178,5 +180,5 @@ fn backlogged_link(
     let are_all_behind = links
         .clone()
         .all(|link| link.is_held_back(me) || unacknowledged(link) > Some(INITIAL_WINDOW));
-    links.find(|link| are_all_behind || link.has_unsent(me))
+    links.find(|link| are_all_behind || link.has_queue(me, own.pins.weight()))
 }

@@ -15,13 +15,11 @@ impl FlowControl {
         let Some(link) = self.links.get(&node).filter(|link| !link.meter.is_skipped) else {
             return false;
         };
-        let lacks_retained = link.cursors.iter().any(|(origin, cursor)| {
-            log.cache().is_retained(MessageId {
-                origin: *origin,
-                sequence: cursor.received.saturating_add(1),
-            })
+        let awaits_messages = link.cursors.iter().any(|(origin, cursor)| {
+            let next = MessageId { origin: *origin, sequence: cursor.received.saturating_add(1) };
+            cursor.first_requested().is_some() || log.cache().is_retained(next)
         });
-        lacks_retained || !self.backlog(cx, log, link).is_empty()
+        awaits_messages || !self.backlog(cx, log, link).is_empty()
     }
 
     /// Handles the acknowledgment of a neighbor that a consumer or another node holds back.

@@ -1,15 +1,17 @@
 //! The flow control state of one link: a cursor for each origin, and what it has carried.
 
-use super::debts::Debt;
+use super::fetch_window::FetchWindow;
+use super::holds::Hold;
 use super::slow_links::Meter;
 use super::windows::{Flow, INITIAL_WINDOW};
 use crate::interface::Routes;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::links::is_origin;
+use crate::messaging::broadcast::log::Cache;
 use crate::types::ordered::OrderedMap;
 use crate::types::ranges::Ranges;
 use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
-use crate::wire::{Announcement, Progress};
+use crate::wire::{Announcement, FEATURE_FETCH, Progress};
 
 /// The usual size of the IHAVE for a stored message without its key, in bytes.
 const IHAVE_HEADER: u64 = 32;
@@ -32,8 +34,10 @@ pub(crate) struct Link {
     pub(super) last_served: Option<Instance>,
     /// When more of the unsent messages may be sent, after a whole dose has been.
     pub(super) next_dose_at: Option<Instant>,
-    /// The library's messages that it has requested while their lane was not open, and when it last did.
-    pub(super) awaiting_lane: OrderedMap<MessageId, Instant>,
+    /// Limits the requested messages in flight.
+    pub(super) fetch_window: FetchWindow,
+    /// The backlogs that must not expire while it fetches them.
+    pub(super) holds: OrderedMap<Instance, Hold>,
     /// Whether it receives fast enough to be waited for.
     pub(super) meter: Meter,
     /// Whether it was told that this node is shutting down.
@@ -53,10 +57,10 @@ pub(super) struct Cursor {
     pub(super) waits_for: Option<NodeId>,
     /// Whether it wants the payloads, if it has overridden the tree.
     pub(super) push: Option<bool>,
-    /// The messages that wait for credit or for the lane.
+    /// The messages that wait for credit, for the lane or for the fetch window.
     pub(super) unsent: Ranges,
-    /// The backlog that it has requested, until a cleanup finds that it is no longer owed.
-    pub(super) debt: Option<Debt>,
+    /// The last message that it has requested. Those up to here are sent within the fetch window.
+    pub(super) requested: u64,
     /// The messages that count as in flight. This node polls for them, and offers them even after their
     /// eviction.
     pub(super) sent: Ranges,
@@ -101,7 +105,7 @@ impl Cursor {
         }
     }
 
-    /// The compact form, unless that would lose more than a debt for which nothing is queued.
+    /// The compact form, unless that would lose anything.
     fn to_parked(&self) -> Option<Parked> {
         let is_plain = self.waits_for.is_none()
             && self.push.is_none()
@@ -143,10 +147,10 @@ impl Cursor {
 
     /// The range of `unsent` to continue with. A new neighbor requests *history*, which lies below its
     /// acknowledgment. That takes turns with the live messages, because those must not wait for a whole
-    /// cache, and it would be evicted if it waited for them. It also needs capacity in the link's queue.
+    /// cache, and it would be evicted if it waited for them. Requested messages need `has_capacity`.
     pub(super) fn next_unsent(
         &self,
-        has_capacity_for_history: bool,
+        has_capacity: bool,
         has_credit_for: impl Fn(u64) -> bool,
     ) -> Option<(u64, u64)> {
         let oldest = self.unsent.iter().next();
@@ -157,7 +161,13 @@ impl Cursor {
 
         let is_live_next =
             self.has_sent_history && live.is_some_and(|(first, _)| has_credit_for(first));
-        if is_live_next || !has_capacity_for_history { live } else { oldest }
+        let next = if is_live_next || !has_capacity { live } else { oldest };
+        next.filter(|(first, _)| has_capacity || *first > self.requested)
+    }
+
+    /// The first requested message that waits to be sent.
+    pub(super) fn first_requested(&self) -> Option<u64> {
+        self.unsent.first_from(0).filter(|first| *first <= self.requested)
     }
 
     /// Drops the credit that the neighbor gave while the origin was busy.
@@ -188,7 +198,8 @@ impl Link {
             parked: OrderedMap::new(),
             last_served: None,
             next_dose_at: None,
-            awaiting_lane: OrderedMap::new(),
+            fetch_window: FetchWindow::default(),
+            holds: OrderedMap::new(),
             meter: Meter::default(),
             knows_of_shutdown: false,
         }
@@ -222,8 +233,9 @@ impl Link {
         }
     }
 
-    pub(crate) const fn on_round_trip(&mut self, span: Duration) {
+    pub(crate) fn on_round_trip(&mut self, span: Duration) {
         self.round_trip = span;
+        self.fetch_window.on_round_trip(span);
     }
 
     pub(crate) const fn on_payloads(&mut self, bytes: u64) {
@@ -247,11 +259,38 @@ impl Link {
         self.wants_push(origin).unwrap_or_else(|| is_eager(self.node))
     }
 
-    /// Whether the neighbor has requested history, and is fast enough to get it.
-    pub(super) fn awaits_history(&self) -> bool {
-        let has_history =
-            |it: &Cursor| it.unsent.first_from(0).is_some_and(|first| first <= it.received);
-        !self.meter.is_skipped && self.cursors.values().any(has_history)
+    /// Whether the neighbor has requested messages that nothing pins, and is fast enough to get them.
+    pub(super) fn awaits_released(&self, cache: &Cache) -> bool {
+        let is_released = |(&origin, cursor): (&Instance, &Cursor)| {
+            let first = cursor.first_requested().map(|sequence| MessageId { origin, sequence });
+            first.is_some_and(|first| cache.is_released(first) || !cache.contains(first))
+        };
+        !self.meter.is_skipped && self.cursors.iter().any(is_released)
+    }
+
+    /// The bytes of requested messages that may be sent now.
+    pub(super) fn fetch_capacity(&self, routes: &Routes) -> u64 {
+        if !routes.has_feature(self.node, FEATURE_FETCH) {
+            return u64::MAX;
+        }
+        if self.knows_of_shutdown {
+            return self.fetch_window.capacity();
+        }
+        // Live messages do not yield to a queue, so the window would starve beside them. It gets as many bytes
+        // as they have in flight, less those that may have arrived without a report.
+        let requested = self.fetch_window.in_flight();
+        let live = self.meter.in_flight().saturating_sub(requested + INITIAL_WINDOW / 4);
+        self.fetch_window.capacity().max(live.saturating_sub(requested))
+    }
+
+    /// Whether messages of this origin wait because the neighbor is behind. Up to an initial window of the weight
+    /// that it `lacks` may wait for the fetch window instead.
+    pub(super) fn has_queue(&self, origin: Instance, lacks: u64) -> bool {
+        self.cursors.get(&origin).filter(|it| !it.unsent.is_empty()).is_some_and(|cursor| {
+            let is_fetching =
+                cursor.first_requested().is_some() && self.fetch_window.capacity() == 0;
+            !is_fetching || lacks > INITIAL_WINDOW
+        })
     }
 
     /// Whether messages of this origin wait to be sent to the neighbor.
@@ -286,14 +325,9 @@ impl Link {
             || (self.meter.is_skipped && self.acknowledged(routes, origin) < received)
     }
 
-    /// Whether messages of an origin are on their way to the neighbor, for all that this node knows. Those of a
-    /// debt count while the link is receiving, even if the meter is empty, because the debt awaits their
-    /// acknowledgment.
+    /// Whether messages of an origin are on their way to the neighbor, for all that this node knows.
     pub(super) fn has_in_flight(&self, cx: &Env<'_>, origin: Instance) -> bool {
-        let config = &cx.config.broadcast;
-        self.cursors.get(&origin).filter(|it| !it.sent.is_empty()).is_some_and(|cursor| {
-            self.meter.has_in_flight(cx.now, config)
-                || (cursor.debt.is_some() && self.meter.is_receiving(cx.now, config))
-        })
+        self.cursors.get(&origin).is_some_and(|cursor| !cursor.sent.is_empty())
+            && self.meter.has_in_flight(cx.now, &cx.config.broadcast)
     }
 }

@@ -1,7 +1,7 @@
 //! Flow control: how much of each origin's messages a node holds, and when it lets go of them.
 //!
 //! - **State:** a window for each origin (`windows.rs`), and for each link its cursors (`link.rs`), its
-//!   rate (`slow_links.rs`), its congestion (`lanes.rs`) and what it is owed (`debts.rs`).
+//!   rate (`slow_links.rs`), its congestion (`lanes.rs`) and what it is fetching (`fetch_window.rs`, `holds.rs`).
 //! - **Inputs:** new runs with the links that should get them, statuses, requests, and a periodic tick.
 //! - **Outputs:** payloads, statuses, and which messages the log may evict. [`Admission`] and [`Shutdown`]
 //!   read this state, and decide whether a sender or a shutdown must wait.
@@ -21,7 +21,8 @@
 //! or store limits the credit further.
 
 mod admission;
-mod debts;
+mod fetch_window;
+mod holds;
 mod lagging;
 mod lanes;
 mod link;
@@ -207,13 +208,13 @@ impl FlowControl {
     }
 
     /// Returns the windows of origins that are no longer busy, and removes the flows that hold nothing,
-    /// unless another machine needs them.
+    /// unless another machine needs them. Returns the suppliers that this has ended.
     pub(crate) fn retire_flows(
         &mut self,
         cx: &Env<'_>,
         log: &Log,
         is_needed: impl Fn(Instance) -> bool,
-    ) {
+    ) -> Vec<(Instance, NodeId)> {
         let max_weight = self.windows.poll_threshold(cx.config);
         let can_retire = |origin: Instance, flow: &Flow| {
             let is_polled = |link: &Link| {
@@ -227,13 +228,16 @@ impl FlowControl {
         };
         let retiring = self.windows.all.iter().filter(|(origin, flow)| can_retire(**origin, flow));
 
+        let mut suppliers = Vec::new();
         for origin in Vec::from_iter(retiring.map(|(origin, _)| *origin)) {
+            suppliers.extend(self.windows.supplier(origin).map(|supplier| (origin, supplier.node)));
             if self.windows.mark_quiet(origin) {
                 self.remove_flow(origin);
             }
             let cursors = self.links.values_mut().filter_map(|link| link.cursors.get_mut(&origin));
             cursors.for_each(|cursor| cursor.reset_credit());
         }
+        suppliers
     }
 
     /// Removes a flow with its cursors. The caller releases its pins.

@@ -6,6 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::FlowControl;
+use super::fetch_window::FetchWindow;
 use super::lanes::is_temporary;
 use super::link::Cursor;
 use super::serving::send_not_found;
@@ -79,7 +80,9 @@ impl FlowControl {
         // Any credit allows one message, but a longer run is split to fit it.
         let has_credit = allowance >= if first == last { 1 } else { flow.pins.end() - offset };
         let is_needed = last > cursor.received;
-        let first_live = cursor.received.saturating_add(1);
+        // A quiet origin's messages take too little of the link to starve a requested backlog.
+        let overtaken = if flow.busy_at.is_none() { cursor.requested } else { 0 };
+        let first_live = cursor.received.max(overtaken).saturating_add(1);
         let is_next = cursor.unsent.first_from(first_live).is_none_or(|unsent| first < unsent);
 
         if (has_credit && is_next) || flow.pins.is_light(run[0].target_handler()) {
@@ -169,10 +172,11 @@ impl FlowControl {
 
     /// Sends a neighbor the next dose of its unsent messages. Their origins take turns.
     pub(crate) fn send_unsent(&mut self, cx: &mut Env<'_>, log: &mut Log, node: NodeId) {
-        let Some(link) = self.links.get(&node) else { return };
+        let Some(link) = self.links.get_mut(&node) else { return };
         if link.next_dose_at.is_some_and(|at| cx.now < at) {
             return;
         }
+        link.fetch_window.write_off_if_stuck(cx.now, &cx.config.broadcast);
 
         let waiting = link.cursors.iter().filter(|(_, cursor)| !cursor.unsent.is_empty());
         let mut origins: VecDeque<Instance> = waiting.map(|(origin, _)| *origin).collect();
@@ -229,25 +233,33 @@ impl FlowControl {
     ) -> Option<u64> {
         let share = self.windows.share(cx.config);
         let link = self.links.get_mut(&node)?;
+        let capacity = link.fetch_capacity(cx.routes);
         let cursor = link.cursors.get_mut(&origin)?;
-        let (first, last) =
-            cursor.next_unsent(link.meter.has_capacity_for_history(cx.now), |sequence| {
-                let position = log.cache().first_from(MessageId { origin, sequence });
-                position.is_some_and(|position| cursor.allowance(position, share) > 0)
-            })?;
+        // A shutdown has no time for the window to grow, so only history stays within it.
+        if link.knows_of_shutdown {
+            cursor.requested = cursor.requested.min(cursor.received);
+        }
+        let (first, last) = cursor.next_unsent(capacity > 0, |sequence| {
+            let position = log.cache().first_from(MessageId { origin, sequence });
+            position.is_some_and(|position| cursor.allowance(position, share) > 0)
+        })?;
         let id = MessageId { origin, sequence: first };
         let cached = log.cache().first_from(id);
         let Some(position) = cached.filter(|(sequence, _)| *sequence == first) else {
             // These were evicted while the neighbor was skipped. It may be waiting for them.
             cursor.unsent.remove_range(first, cached.map_or(u64::MAX, |(next, _)| next - 1));
+            let ends_request = first <= cursor.requested && cursor.first_requested().is_none();
             if !self.links.get(&node)?.meter.is_silent() {
                 self.send_hole(cx, log, node, id);
             }
-            return Some(0);
+            // The neighbor may turn to another source now, and could not cancel what followed at once.
+            return (!ends_request).then_some(0);
         };
 
         let allowance =
             Some(cursor.allowance(position, share)).filter(|allowance| *allowance > 0)?;
+        let is_requested = first <= cursor.requested;
+        let allowance = if is_requested { allowance.min(capacity) } else { allowance };
         // A neighbor with a small frame limit gets one message at a time, since it may refuse some.
         let max_frame = cx.routes.peer(node)?.max_frame as usize;
         let max_weight =
@@ -255,7 +267,7 @@ impl FlowControl {
         let may_batch = cx.routes.has_broadcast_batches
             && cx.routes.has_feature(node, FEATURE_BROADCAST_BATCHES);
         let mut run = log.cache().read(id, last, max_weight, may_batch);
-        // Only a closed lane or a shutdown queues a message of the library, so it is usually late.
+        // A message of the library that has been queued is usually late.
         for message in run.iter_mut().filter(|message| is_ephemeral(message)) {
             *message = Arc::new(replayed(BroadcastMessage::clone(message)));
         }
@@ -264,6 +276,9 @@ impl FlowControl {
         let bytes = match self.push(cx, node, &run) {
             Ok(bytes) => {
                 self.on_sent(cx, node, origin, (first, last));
+                if is_requested {
+                    self.on_reply_sent(cx, node, &run);
+                }
                 bytes
             }
             Err(error) if is_temporary(&error) => {
@@ -281,9 +296,6 @@ impl FlowControl {
         let cursor = self.cursor(node, origin)?;
         cursor.unsent.remove_range(first, last);
         cursor.has_sent_history = last <= cursor.received;
-        if cursor.has_sent_history {
-            self.links.get_mut(&node)?.meter.on_history_pushed(bytes);
-        }
         Some(bytes)
     }
 
@@ -292,6 +304,7 @@ impl FlowControl {
     pub(crate) fn requeue_in_flight(&mut self, cx: &Env<'_>, node: NodeId) {
         let Some(link) = self.links.get_mut(&node) else { return };
         link.meter.forget_in_flight();
+        link.fetch_window = FetchWindow::default();
         link.parked.values_mut().for_each(|parked| parked.count_sent = 0);
         for cursor in link.cursors.values_mut() {
             cursor.sent_unwatched = Ranges::EMPTY;

@@ -4,20 +4,25 @@
 //! then sends another IHAVE whose hop count is [`Announcement::IN_TRANSIT`], and the requester keeps waiting instead
 //! of asking another neighbor.
 //!
-//! The requester may ask no other neighbor for the same backlog. So a GRAFT waits for a lane that is not open yet,
-//! and the backlog stays cached (`debts.rs`).
+//! Requested messages wait in the link's queue, from which they leave within the fetch window, unless the
+//! requester cancels them first.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::FlowControl;
 use super::lanes::is_temporary;
+use super::link::Cursor;
 use crate::messaging::broadcast::control::replayed;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::log::Log;
+use crate::messaging::broadcast::run::Run;
 use crate::types::ranges::Ranges;
-use crate::types::{Bounded, CommandError, Instance, MessageId, NodeId};
-use crate::wire::{Announcement, BroadcastMessage, PlumtreeMessage, StatusKind, Wanted};
+use crate::types::{Bounded, HandlerId, Instance, MessageId, NodeId};
+use crate::wire::{
+    Announcement, BroadcastMessage, FEATURE_FETCH, FetchMessage, PlumtreeMessage, StatusKind,
+    Wanted,
+};
 
 /// The size from which a requested message is announced as in transit, in bytes.
 const LARGE_PAYLOAD: usize = 32 << 10;
@@ -35,28 +40,17 @@ impl FlowControl {
     ) {
         let mut not_found = Vec::new();
         let mut in_transit = Vec::new();
-        let mut library_ids = Vec::new();
-        let mut library_bytes = 0;
-        let mut are_all_sent = true;
+        let mut cached = Vec::new();
         for wanted @ &Wanted { id, .. } in all {
             if self.check_in_flight(cx, from, id) {
                 in_transit.push(id);
-            } else if let Some((handler, hops, len)) = log.cache().describe(id)
-                && !cx.handlers.is_library(handler)
-            {
-                self.queue_unsent(cx, log, from, id.origin, (id.sequence, id.sequence));
-                self.on_requested(log, from, id);
+            } else if let Some((handler, hops, len)) = log.cache().describe(id) {
+                cached.push((handler, id));
                 if len >= LARGE_PAYLOAD
                     && self.lanes.select(cx, from, (id, handler), hops, len).is_ok()
                 {
                     in_transit.push(id);
                 }
-            } else if self.must_await_lane(cx, log, from, id) {
-                self.await_lane(cx, from, id);
-            } else if let Some(message) = log.cache().get(id) {
-                library_ids.push(id);
-                library_bytes += message.payload.len();
-                are_all_sent &= self.send_requested(cx, log, from, replayed(message));
             } else if !fetch(cx, wanted) {
                 not_found.push(id);
             }
@@ -67,53 +61,82 @@ impl FlowControl {
         }
         send_not_found(cx, from, not_found);
 
-        // Many messages of the library take as long as a large one. A notice covers the rest of its
-        // request, so it would delay the retry of one that was held back.
-        if library_bytes >= LARGE_PAYLOAD && are_all_sent {
-            in_transit.append(&mut library_ids);
-        }
-
-        // The notices go before the queued payloads, because their connection may share a slow network link
-        // with the lane.
+        // The notices go before the payloads, because their connection may share a slow network link with the lane.
         in_transit.dedup_by_key(|id| id.origin);
         in_transit.into_iter().for_each(|id| send_in_transit(cx, from, id));
+        for (handler, MessageId { origin, sequence }) in cached {
+            self.serve(cx, log, from, handler, origin, (sequence, sequence));
+        }
     }
 
-    /// Whether a requested message of the library is to be sent when its lane opens.
-    fn must_await_lane(&self, cx: &Env<'_>, log: &Log, node: NodeId, id: MessageId) -> bool {
-        let Some((handler, hops, len)) = log.cache().describe(id) else { return false };
-        self.lanes.select(cx, node, (id, handler), hops, len) == Err(CommandError::LaneDown(node))
-    }
-
-    fn await_lane(&mut self, cx: &mut Env<'_>, node: NodeId, id: MessageId) {
-        let Some(link) = self.links.get_mut(&node) else { return };
-        link.awaiting_lane.insert(id, cx.now);
-        cx.counters.held_back += 1;
-        self.start_ticking(cx);
-    }
-
-    /// Serves the requests whose lane has become usable. The tick calls this too, because the lanes of a session
-    /// on demand may be open before they take messages.
-    pub(crate) fn resume_requests(&mut self, cx: &mut Env<'_>, log: &Log, node: NodeId) {
-        let Some(link) = self.links.get_mut(&node).filter(|it| !it.awaiting_lane.is_empty()) else {
+    /// Queues requested messages of the cache. Those of the library are sent at once if they can be, because a
+    /// queue causes polls.
+    fn serve(
+        &mut self,
+        cx: &mut Env<'_>,
+        log: &Log,
+        node: NodeId,
+        handler: HandlerId,
+        origin: Instance,
+        (first, last): (u64, u64),
+    ) {
+        let is_library = cx.handlers.is_library(handler);
+        let mut ids = (first..=last).map(|sequence| MessageId { origin, sequence });
+        let Some(first) = ids.find(|id| !(is_library && self.reply_now(cx, log, node, *id))) else {
             return;
         };
-        let mut waiting = core::mem::take(&mut link.awaiting_lane);
-        // By then the neighbor has asked again, here or elsewhere. No acknowledgment would say that it has them.
-        waiting
-            .retain(|_, asked_at| cx.now.since(*asked_at) <= cx.config.broadcast.max_graft_timeout);
+        self.queue_unsent(cx, log, node, origin, (first.sequence, last));
+        if let Some(cursor) = self.cursor(node, origin) {
+            cursor.requested = cursor.requested.max(last);
+        }
+    }
 
-        let mut ready = Vec::new();
-        waiting.retain(|id, _| {
-            let must_wait = self.must_await_lane(cx, log, node, *id);
-            ready.extend((!must_wait).then_some(Wanted { id: *id, subject: None }));
-            must_wait
-        });
-        self.on_graft(cx, log, node, &ready, |_, _| false);
+    /// Sends a requested message if the fetch window and the lane allow it. Returns whether they did.
+    fn reply_now(&mut self, cx: &mut Env<'_>, log: &Log, node: NodeId, id: MessageId) -> bool {
+        let Some(link) = self.links.get(&node) else { return false };
+        if link.fetch_capacity(cx.routes) == 0 || link.has_unsent(id.origin) {
+            return false;
+        }
+        let Some(message) = log.cache().get(id) else { return false };
+        let run = [Arc::new(replayed(message))];
+        self.push(cx, node, &run).inspect(|_| self.on_reply_sent(cx, node, &run)).is_ok()
+    }
 
-        if let Some(link) = self.links.get_mut(&node).filter(|_| !waiting.is_empty()) {
-            link.awaiting_lane = waiting;
-            self.start_ticking(cx);
+    pub(super) fn on_reply_sent(&mut self, cx: &Env<'_>, node: NodeId, run: &Run) {
+        if cx.routes.has_feature(node, FEATURE_FETCH)
+            && let Some(link) = self.links.get_mut(&node)
+        {
+            link.fetch_window.on_sent(cx.now, run);
+        }
+    }
+
+    /// Begins to send what a neighbor has just requested.
+    pub(crate) fn answer_request(&mut self, cx: &mut Env<'_>, log: &mut Log, node: NodeId) {
+        self.send_unsent(cx, log, node);
+        let link = self.links.get(&node);
+        self.windows.is_serving_backlog |= link.is_some_and(|it| it.awaits_released(log.cache()));
+    }
+
+    /// Handles the acknowledgment or the cancellation of requested messages.
+    pub(crate) fn on_fetch(
+        &mut self,
+        cx: &mut Env<'_>,
+        log: &mut Log,
+        from: NodeId,
+        message: FetchMessage,
+    ) {
+        let Some(link) = self.links.get_mut(&from) else { return };
+        match message {
+            FetchMessage::Arrived(id) => {
+                link.fetch_window.on_arrived(cx.now, id);
+                self.send_unsent(cx, log, from);
+            }
+            // Later messages wait for the next status, which says whether this node is still to push.
+            FetchMessage::Cancel(origin) => {
+                if let Some(cursor) = link.cursors.get_mut(&origin) {
+                    cursor.unsent.remove_range(0, core::mem::take(&mut cursor.requested));
+                }
+            }
         }
     }
 
@@ -131,15 +154,7 @@ impl FlowControl {
         let cached = wanted.iter().flat_map(|range| log.cache().runs_within(origin, range));
         for (handler, (first, last)) in Vec::from_iter(cached) {
             wanted.remove_range(first, last);
-            if !cx.handlers.is_library(handler) {
-                self.queue_unsent(cx, log, from, origin, (first, last));
-                continue;
-            }
-            for sequence in first..=last {
-                if let Some(message) = log.cache().get(MessageId { origin, sequence }) {
-                    self.send_requested(cx, log, from, replayed(message));
-                }
-            }
+            self.serve(cx, log, from, handler, origin, (first, last));
         }
 
         cx.counters.not_found = cx.counters.not_found.saturating_add(wanted.count());
@@ -166,12 +181,19 @@ impl FlowControl {
         }
     }
 
-    /// Whether a message that a neighbor requests was sent to it, and is probably still on its way.
+    /// Whether a message that a neighbor requests is probably on its way, or waits behind a full window.
     fn check_in_flight(&mut self, cx: &Env<'_>, node: NodeId, id: MessageId) -> bool {
         let config = &cx.config.broadcast;
         let rate = config.min_link_rate / self.links.len().max(1) as u64;
         let Some(link) = self.links.get_mut(&node) else { return false };
         let cursor = link.cursors.get_mut(&id.origin);
+        let is_queued =
+            |it: &&mut Cursor| id.sequence <= it.requested && it.unsent.contains(id.sequence);
+        if link.fetch_window.capacity() == 0
+            && (cursor.as_ref().is_some_and(is_queued) || link.fetch_window.contains(id))
+        {
+            return true;
+        }
         let Some(cursor) = cursor.filter(|cursor| cursor.sent.contains(id.sequence)) else {
             return false;
         };
@@ -184,15 +206,14 @@ impl FlowControl {
         is_in_transit
     }
 
-    /// Sends a requested message that is not under flow control: one of the library, or one from a store.
-    /// If the lane is congested, the neighbor retries later. Returns whether it was sent.
-    pub(crate) fn send_requested(
+    /// Sends a requested message from a store. If the lane is congested, the neighbor retries later.
+    pub(crate) fn send_stored(
         &mut self,
         cx: &mut Env<'_>,
         log: &Log,
         node: NodeId,
         message: BroadcastMessage,
-    ) -> bool {
+    ) {
         let BroadcastMessage { id, handler, hops, .. } = message;
         match self.lanes.select(cx, node, (id, handler), hops, message.frame_len()) {
             Ok(_) if message.payload.len() >= LARGE_PAYLOAD => send_in_transit(cx, node, id),
@@ -201,13 +222,11 @@ impl FlowControl {
             Err(_) => send_not_found(cx, node, alloc::vec![id]),
         }
 
-        let is_sent = self.push(cx, node, &[Arc::new(message)]).is_ok();
-        if is_sent && !cx.handlers.is_library(handler) {
+        if self.push(cx, node, &[Arc::new(message)]).is_ok() {
             self.windows.open(log.cache(), id.origin, cx.now);
             self.start_ticking(cx);
             self.on_sent(cx, node, id.origin, (id.sequence, id.sequence));
         }
-        is_sent
     }
 }
 

@@ -80,7 +80,7 @@ impl Shutdown {
         node: NodeId,
     ) {
         if self.has_begun
-            && !flow.windows.all.is_empty()
+            && flow.application_origins(log).next().is_some()
             && let Some(link) = flow.links.get_mut(&node)
             && !core::mem::replace(&mut link.knows_of_shutdown, true)
         {
@@ -100,7 +100,7 @@ impl Shutdown {
         links.len() < cx.neighbors.len()
             && 2 * links.count_staying() < links.len()
             && (log.quiet_for(cx.now) < SPREAD_TIME || flow.windows.busy > 0)
-            && flow.windows.all.keys().any(|origin| handover.may_hold_last_copy(*origin))
+            && flow.application_origins(log).any(|origin| handover.may_hold_last_copy(origin))
     }
 
     /// The origins for whose acknowledgments the shutdown waits.
@@ -113,7 +113,7 @@ impl Shutdown {
         routes: &'a Routes,
     ) -> impl Iterator<Item = Instance> {
         let handover = Handover { flow, log, links, routes, me };
-        let origins = flow.windows.all.keys().copied().take_while(|_| self.has_begun);
+        let origins = flow.application_origins(log).take_while(|_| self.has_begun);
         origins.filter(move |origin| handover.is_pending(*origin))
     }
 
@@ -144,8 +144,8 @@ impl Shutdown {
         let (children, others): (Vec<_>, _) =
             lacking.into_iter().partition(|it| flow.links.get(&it.node).is_some_and(is_child));
         let bypass = if needs_bypass { others } else { Vec::new() };
-        let origins = flow.windows.all.keys().filter(|origin| **origin != me);
-        let forwarded = origins.flat_map(|origin| handover.lacking(*origin)).collect();
+        let origins = flow.application_origins(log).filter(|origin| *origin != me);
+        let forwarded = origins.flat_map(|origin| handover.lacking(origin)).collect();
         let history = flow.take_history();
 
         let backlog = cx.config.broadcast.cache.memory() + INITIAL_WINDOW;
@@ -165,6 +165,11 @@ impl Shutdown {
 }
 
 impl FlowControl {
+    /// The origins with a flow, except those of which only messages of the library were queued.
+    fn application_origins(&self, log: &Log) -> impl Iterator<Item = Instance> {
+        self.windows.all.keys().copied().filter(|origin| log.seen().traffic(*origin).is_some())
+    }
+
     /// Whether any messages wait to be sent to a neighbor that is not skipped.
     pub(crate) fn has_unsent(&self) -> bool {
         let mut links = self.links.values().filter(|link| !link.meter.is_skipped);
@@ -205,6 +210,7 @@ impl FlowControl {
             for (origin, cursor) in link.cursors.iter_mut().filter(|(_, it)| !it.unsent.is_empty())
             {
                 cursor.received = u64::MAX;
+                cursor.requested = 0;
                 let rank = (
                     *origin != cx.me.instance,
                     link.meter.is_skipped,

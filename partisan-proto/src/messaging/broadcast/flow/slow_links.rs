@@ -36,11 +36,6 @@ const MAX_SILENCE: Duration = Duration::from_secs(5);
 /// The same on a transport with one stream per peer, while the poll may be queued behind payloads.
 const MAX_QUEUED_SILENCE: Duration = Duration::from_secs(60);
 
-/// The bytes in flight below which any link has room for history: two reports of its neighbor.
-const MIN_PIPELINE: u64 = 512 << 10;
-/// The least time between two quotas for starved history. With a short `cache.age`, cleanups are far more frequent.
-const QUOTA_INTERVAL: Duration = Duration::from_secs(25);
-
 /// Measures how fast a neighbor receives.
 #[derive(Debug, Default, Hash)]
 pub(super) struct Meter {
@@ -54,11 +49,6 @@ pub(super) struct Meter {
     /// The bytes that were pushed and have not arrived, and when some last did.
     in_flight: u64,
     arrived_at: Instant,
-    /// The bytes that have arrived in about the last half second.
-    recent: u64,
-    /// The bytes of history that may be pushed although the queue is long, and when it may get more.
-    history_quota: u64,
-    next_quota_at: Instant,
     deficit: u64,
     /// How much higher the deficit would be if duplicates did not count.
     duplicates: u64,
@@ -119,7 +109,6 @@ impl Meter {
 
         self.recovery.1 = self.recovery.1.saturating_add(carried);
         self.in_flight = self.in_flight.saturating_sub(arrived);
-        self.recent = self.recent.saturating_add(arrived);
         if arrived > 0 {
             self.arrived_at = now;
             self.silence = Duration::ZERO;
@@ -146,36 +135,11 @@ impl Meter {
 
     /// Whether bytes are in flight, and have not been stuck for so long that they must be lost.
     pub(super) fn has_in_flight(&self, now: Instant, config: &BroadcastConfig) -> bool {
-        self.in_flight > 0 && self.is_receiving(now, config)
+        self.in_flight > 0 && now.since(self.arrived_at) < config.cache.age
     }
 
-    /// Whether bytes have arrived, or have begun their flight, within the cache's age limit.
-    pub(super) fn is_receiving(&self, now: Instant, config: &BroadcastConfig) -> bool {
-        now.since(self.arrived_at) < config.cache.age
-    }
-
-    /// Whether more bytes would soon arrive, instead of building a queue in front of later messages. Those
-    /// that have been stuck for long do not count, because they may be lost.
-    fn has_short_queue(&self, now: Instant) -> bool {
-        self.in_flight < self.recent.max(MIN_PIPELINE) || now.since(self.arrived_at) >= GRACE
-    }
-
-    /// Whether history may be pushed now.
-    pub(super) fn has_capacity_for_history(&self, now: Instant) -> bool {
-        self.history_quota > 0 || self.has_short_queue(now)
-    }
-
-    /// Gives starved history about half a second of the link's time, or takes back what is left of that.
-    pub(super) fn set_history_quota(&mut self, is_starved: bool, now: Instant) {
-        self.history_quota = 0;
-        if is_starved && now >= self.next_quota_at {
-            self.history_quota = self.recent;
-            self.next_quota_at = now + QUOTA_INTERVAL;
-        }
-    }
-
-    pub(super) const fn on_history_pushed(&mut self, bytes: u64) {
-        self.history_quota = self.history_quota.saturating_sub(bytes);
+    pub(super) const fn in_flight(&self) -> u64 {
+        self.in_flight
     }
 
     /// Writes off the bytes in flight, because they are lost.
@@ -206,7 +170,6 @@ impl Link {
     /// Updates the meter for one tick. Returns whether the neighbor is skipped from now on.
     fn judge(&mut self, demand: Demand) -> bool {
         let meter = &mut self.meter;
-        meter.recent -= meter.recent / 3;
         let is_stalled = meter.is_lane_down || meter.polled_at.is_some();
         meter.silence = if is_stalled { meter.silence + demand.elapsed } else { Duration::ZERO };
         let arrived = self.arrived - core::mem::replace(&mut meter.last_arrived, self.arrived);
@@ -339,7 +302,7 @@ impl FlowControl {
                 weight.min(flow.pins.weight()) >= self.windows.window(cx.config, *origin);
             let lacks_much = (weight >= min_weight || fills_window)
                 && link.acknowledged(cx.routes, *origin) < log.received(*origin);
-            if lacks_much || link.has_unsent(*origin) {
+            if lacks_much || link.has_queue(*origin, weight) {
                 origins.push(*origin);
             }
         }
@@ -416,25 +379,6 @@ mod tests {
             let status = reply(tick.saturating_sub(40) * 75_000, tick.min(40) * 75_000);
             link.meter.on_status(&status, Instant::ZERO);
             assert!(!link.judge(demand(250_000)) && !link.meter.is_warned, "{tick}");
-        }
-    }
-
-    #[test]
-    fn starved_history_passes_a_long_queue_by_what_has_recently_arrived() {
-        let mut meter = Meter::default();
-        meter.on_pushed(4 * MIN_PIPELINE, Instant::ZERO);
-        meter.on_status(&reply(1_000, 1_000), Instant::ZERO);
-        assert!(!meter.has_capacity_for_history(Instant::ZERO));
-
-        meter.set_history_quota(true, Instant::ZERO);
-        for has_capacity in [true, false] {
-            meter.on_history_pushed(600);
-            assert_eq!(meter.has_capacity_for_history(Instant::ZERO), has_capacity);
-        }
-
-        for (span, quota) in [(QUOTA_INTERVAL / 2, 0), (QUOTA_INTERVAL, 1_000)] {
-            meter.set_history_quota(true, Instant::ZERO + span);
-            assert_eq!(meter.history_quota, quota);
         }
     }
 

@@ -8,15 +8,13 @@
 use alloc::vec::Vec;
 
 use super::FlowControl;
-use super::link::Link;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::links::is_origin;
 use crate::messaging::broadcast::log::Log;
 use crate::types::ranges::Ranges;
 use crate::types::{Bounded, Duration, Instance, MessageId, NodeId};
 use crate::wire::{
-    ControlMessage, FlowStatus, MAX_STATUS_ORIGINS, MAX_STATUS_RANGES, Progress, RangeList,
-    StatusKind,
+    FlowStatus, MAX_STATUS_ORIGINS, MAX_STATUS_RANGES, Progress, RangeList, StatusKind,
 };
 
 /// How often a node under load polls and judges its neighbors.
@@ -39,10 +37,7 @@ impl FlowControl {
         Progress {
             origin,
             received: log.received(origin),
-            oldest: log
-                .cache()
-                .first_from(MessageId { origin, sequence: 0 })
-                .map(|(first, _)| first),
+            oldest: first_cached(log, origin, log.cache().first_unexpired(origin)),
             credit,
             waits_for,
             push: None,
@@ -62,7 +57,7 @@ impl FlowControl {
     ) {
         let progress: Vec<_> =
             origins.iter().map(|origin| self.progress(cx, log, *origin)).collect();
-        self.send_progress(cx, node, kind, &progress);
+        self.send_progress(cx, log, node, kind, &progress);
     }
 
     /// Sends numbers of an origin in as many statuses as they need.
@@ -100,7 +95,14 @@ impl FlowControl {
         }
     }
 
-    fn send_progress(&self, cx: &mut Env<'_>, node: NodeId, kind: StatusKind, all: &[Progress]) {
+    fn send_progress(
+        &self,
+        cx: &mut Env<'_>,
+        log: &Log,
+        node: NodeId,
+        kind: StatusKind,
+        all: &[Progress],
+    ) {
         let Some(link) = self.links.get(&node) else {
             return;
         };
@@ -108,7 +110,9 @@ impl FlowControl {
             let supplier = self.windows.supplier(progress.origin);
             // What is in flight will arrive even if it has been evicted since.
             let in_flight = link.cursors.get(&progress.origin).and_then(|it| it.sent.first_from(0));
-            let oldest = progress.oldest.into_iter().chain(in_flight).min();
+            let hold = link.holds.get(&progress.origin);
+            let held = hold.and_then(|hold| first_cached(log, progress.origin, hold.first));
+            let oldest = [progress.oldest, in_flight, held].into_iter().flatten().min();
             Progress { oldest, push: supplier.map(|it| it.node == node), ..progress.clone() }
         };
 
@@ -121,10 +125,7 @@ impl FlowControl {
                 ihave_bytes: link.announced,
                 origins,
             };
-            // The bounds of its lists keep a status below the size limit.
-            if let Ok(message) = ControlMessage::custom(&status) {
-                cx.send(node, message);
-            }
+            cx.send_custom_message(node, &status);
         }
     }
 
@@ -149,7 +150,7 @@ impl FlowControl {
             }
         }
         for link in self.links.values().filter(|link| !link.meter.is_silent()) {
-            self.send_progress(cx, link.node, StatusKind::Update, &progress);
+            self.send_progress(cx, log, link.node, StatusKind::Update, &progress);
         }
     }
 
@@ -181,6 +182,7 @@ impl FlowControl {
             && let Some(link) = self.links.get_mut(&from)
         {
             link.cursor(origin, flow).on_progress(progress, offset);
+            link.advance_hold(cx.now, origin);
             link.park(origin, flow);
         }
     }
@@ -230,11 +232,11 @@ impl FlowControl {
         self.next_tick_at.take_if(|at| *at <= cx.now)?;
         self.links.values_mut().for_each(|link| link.meter.is_lane_down = false);
         for node in Vec::from_iter(self.links.keys().copied()) {
-            self.resume_requests(cx, log, node);
             self.send_unsent(cx, log, node);
         }
         self.judge_links(cx, log, self.tick_interval);
-        self.windows.is_serving_history = self.links.values().any(Link::awaits_history);
+        self.windows.is_serving_backlog =
+            self.links.values().any(|it| it.awaits_released(log.cache()));
 
         // With one stream per peer, polls wait behind payloads, so a receiver reports without being asked.
         if cx.routes.has_one_lane() {
@@ -294,4 +296,8 @@ impl FlowControl {
         }
         is_needed
     }
+}
+
+fn first_cached(log: &Log, origin: Instance, sequence: u64) -> Option<u64> {
+    log.cache().first_from(MessageId { origin, sequence }).map(|(first, _)| first)
 }

@@ -4,9 +4,11 @@ use alloc::sync::Arc;
 
 use super::*;
 use crate::config::CacheConfig;
+use crate::interface::Room;
+use crate::interface::testing::lane;
 use crate::messaging::broadcast::tests::net::message;
 use crate::messaging::broadcast::tests::solo::Solo;
-use crate::wire::{BroadcastMessage, Progress, Wanted};
+use crate::wire::{BroadcastMessage, FetchMessage, Progress};
 
 impl FlowControl {
     pub(crate) fn check(&self, links: &[NodeId]) {
@@ -65,6 +67,19 @@ impl Relay {
         let cached = self.flow.windows.cache_run(cx, self.log.cache_mut(), &run, Some(self.parent));
         let (offset, _) = cached.unwrap();
         self.flow.push_or_queue(cx, &self.log, self.child, &run, offset);
+    }
+
+    /// The child requests these messages.
+    fn request(&mut self, first: u64, last: u64) {
+        let Self { solo, flow, log, child, .. } = self;
+        let cx = &mut solo.cx();
+        flow.hold(cx.now, log.cache_mut(), *child, message(7, first).id);
+        flow.on_range_request(cx, log, *child, origin(), [(first, last)].into_iter().collect());
+        flow.answer_request(cx, log, *child);
+    }
+
+    fn on_fetch(&mut self, message: FetchMessage) {
+        self.flow.on_fetch(&mut self.solo.cx(), &mut self.log, self.child, message);
     }
 
     fn acknowledge(&mut self, from: NodeId, received: u64, credit: u64) {
@@ -203,15 +218,17 @@ fn history_takes_turns_with_live_messages() {
 }
 
 #[test]
-fn history_waits_while_much_is_in_flight_and_live_messages_do_not() {
+fn history_waits_for_the_fetch_window_and_live_messages_do_not() {
     let mut relay = Relay::new();
-    (1..=4).for_each(|sequence| relay.forward(sequence));
+    (1..=4).for_each(|sequence| relay.forward_weight(sequence, 20_000));
+    relay.acknowledge(relay.child, 4, INITIAL_WINDOW);
     relay.solo.take_actions();
 
-    relay.flow.queue_unsent(&relay.solo.cx(), &relay.log, relay.child, origin(), (1, 4));
-    relay.acknowledge(relay.child, 4, INITIAL_WINDOW);
+    relay.request(1, 4);
     relay.forward(5);
-    assert_eq!(relay.solo.take_payloads(), [5]);
+    assert_eq!(relay.solo.take_payloads(), [1, 5]);
+    relay.on_fetch(FetchMessage::Arrived(message(7, 1).id));
+    assert_eq!(relay.solo.take_payloads(), [2, 3, 4]);
 }
 
 #[test]
@@ -224,7 +241,9 @@ fn requested_history_outlasts_another_cache_of_live_messages() {
         relay.acknowledge(relay.child, sequence, INITIAL_WINDOW);
         if sequence == cached {
             relay.flow.queue_unsent(&relay.solo.cx(), &relay.log, relay.child, origin(), (1, 1));
+            relay.flow.cursor(relay.child, origin()).unwrap().requested = 1;
             relay.solo.pass(TICK);
+            relay.flow.lanes.set_room(lane(2), Room::NONE);
             relay.flow.tick(&mut relay.solo.cx(), &mut relay.log);
         }
         assert_eq!(relay.log.cache().contains(message(7, 1).id), sequence <= 2 * cached);
@@ -244,33 +263,52 @@ fn a_store_has_capacity_for_the_windows_of_all_quiet_senders() {
     assert!(granted < 100 << 20, "the windows shrink with the number of senders");
 }
 
-/// A repeated request makes this node write off the bytes in flight, although they may still arrive.
+/// A relay whose child is new, and has requested eight messages, of which two fill the fetch window.
+fn serving() -> Relay {
+    let mut relay = Relay::new();
+    relay.flow.remove_link(relay.child);
+    (1..=8).for_each(|sequence| relay.forward_weight(sequence, 10_000));
+    relay.acknowledge(relay.parent, 8, INITIAL_WINDOW);
+    relay.flow.add_link(relay.child);
+    relay.request(1, 8);
+    assert_eq!(relay.solo.take_payloads(), [1, 2]);
+    relay
+}
+
+impl Relay {
+    /// The first held message, after some time.
+    fn review(&mut self, seconds: u64) -> Option<u64> {
+        self.solo.pass(Duration::from_secs(seconds));
+        let is_held_back = false;
+        self.flow.review_holds(&self.solo.cx(), &self.log, is_held_back).get(&origin()).copied()
+    }
+}
+
 #[test]
-fn a_backlog_stays_owed_until_its_probe_is_acknowledged_or_the_link_is_stuck() {
-    for (received, seconds) in [(8, 30), (0, 60)] {
-        let mut relay = Relay::new();
-        relay.flow.remove_link(relay.child);
-        (1..=8).for_each(|sequence| relay.forward_weight(sequence, 1_000));
-        relay.acknowledge(relay.parent, 8, INITIAL_WINDOW);
-        relay.flow.add_link(relay.child);
+fn a_cancel_drops_the_requested_messages_and_keeps_the_live_ones() {
+    let mut relay = serving();
+    relay.forward_weight(9, 10_000);
+    assert_eq!(relay.solo.take_payloads(), [0; 0]);
+    relay.on_fetch(FetchMessage::Cancel(origin()));
+    relay.on_fetch(FetchMessage::Arrived(message(7, 2).id));
+    assert_eq!(relay.solo.take_payloads(), [9]);
+}
 
-        let Relay { solo, flow, log, child, .. } = &mut relay;
-        let probe = [1, 2, 3, 4].map(|it| Wanted { id: message(7, it).id, subject: None });
-        flow.on_graft(&mut solo.cx(), log, *child, &probe, |_, _| false);
-        flow.send_unsent(&mut solo.cx(), log, *child);
-        assert_eq!(solo.take_payloads(), [1, 2, 3, 4]);
-        flow.link_mut(*child).unwrap().meter.forget_in_flight();
+#[test]
+fn a_hold_survives_a_cancel_and_ends_when_the_neighbor_makes_no_progress() {
+    let mut relay = serving();
+    assert_eq!(relay.review(100), Some(1));
+    relay.acknowledge(relay.child, 1, INITIAL_WINDOW);
+    relay.on_fetch(FetchMessage::Cancel(origin()));
+    assert_eq!([100, 20].map(|seconds| relay.review(seconds)), [Some(2), None]);
+}
 
-        for (received, seconds, is_owed) in
-            [(0, 30, true), (0, 30, true), (received, seconds, false)]
-        {
-            relay.acknowledge(relay.child, received, INITIAL_WINDOW);
-            let Relay { solo, flow, log, .. } = &mut relay;
-            solo.pass(Duration::from_secs(seconds));
-            assert_eq!(flow.poll_links(&mut solo.cx(), log, &[]), is_owed);
-            flow.retire_flows(&solo.cx(), log, |_| false);
-            assert_eq!(flow.review_debts(&solo.cx(), log).get(&origin()), is_owed.then_some(&1));
-            assert_eq!(flow.windows().is_empty(), !is_owed);
-        }
+#[test]
+fn a_hold_ends_when_the_backlog_has_grown_by_a_window() {
+    let mut relay = serving();
+    relay.acknowledge(relay.child, 1, INITIAL_WINDOW);
+    for (sequence, held) in [(9, Some(2)), (10, None)] {
+        relay.forward_weight(sequence, INITIAL_WINDOW * 2 / 3);
+        assert_eq!(relay.review(20), held);
     }
 }

@@ -25,8 +25,8 @@ pub(crate) struct Windows {
     pub(super) busy: u64,
     /// The origins whose progress the neighbors must be told.
     pub(super) changed: OrderedSet<Instance>,
-    /// Whether history waits for a link. Nothing pins it, so the cache holds twice as much meanwhile.
-    pub(super) is_serving_history: bool,
+    /// Whether a link waits for requested messages that nothing pins. The cache holds twice as much meanwhile.
+    pub(super) is_serving_backlog: bool,
 }
 
 /// The state for an origin whose application has broadcast recently.
@@ -142,7 +142,7 @@ impl Windows {
         let origin = run[0].id.origin;
         let handler = run[0].target_handler();
         let config = &cx.config.broadcast.cache;
-        let factor = if self.is_serving_history { 2 } else { 1 };
+        let factor = if self.is_serving_backlog { 2 } else { 1 };
         let limits = CacheConfig {
             messages: config.messages.saturating_mul(factor),
             bytes: config.bytes.saturating_mul(factor),

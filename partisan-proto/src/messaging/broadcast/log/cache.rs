@@ -20,7 +20,7 @@ use bytes::Bytes;
 use crate::config::CacheConfig;
 use crate::messaging::broadcast::run::{Run, follows, id_after, last_id};
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, HandlerId, Instance, Instant, MessageId, NodeId};
+use crate::types::{HandlerId, Instance, Instant, MessageId, NodeId};
 use crate::wire::{BatchBuilder, BatchCursor, BroadcastMessage, MAX_BATCH_MESSAGES, Range};
 
 /// Payloads below this size, in bytes, are copied before they are cached, because a slice would
@@ -44,11 +44,11 @@ pub(crate) struct Cache {
     /// The number and the size of the messages in `order`.
     messages: usize,
     bytes: usize,
-    /// Until when a neighbor may request the rest of a backlog.
-    deferred_until: Option<Instant>,
-    /// For each origin, the first message that a neighbor was fetching at the last cleanup. Only the size limits
-    /// evict it and the later ones.
-    owed: OrderedMap<Instance, u64>,
+    /// For each origin, the first message that a neighbor is fetching. Only the size limits evict it and the
+    /// later ones.
+    held: OrderedMap<Instance, u64>,
+    /// For each of those origins, the last message that would have expired otherwise.
+    expired: OrderedMap<Instance, u64>,
 }
 
 /// The pinned messages of one origin.
@@ -233,58 +233,66 @@ impl Cache {
         (count, bytes as u64 + count as u64 * SHARED_OVERHEAD)
     }
 
-    /// Removes messages that have reached the age limit, up to the first that is owed.
+    /// Removes messages that have reached the age limit, up to the first that is held.
     pub(crate) fn expire(&mut self, now: Instant, config: &CacheConfig) {
-        let max_age = self.max_age(now, config);
         while self
             .order
             .front()
-            .is_some_and(|(at, id)| now.since(*at) >= max_age && !self.is_owed(*id))
+            .is_some_and(|(at, id)| now.since(*at) >= config.age && !self.is_held(*id))
         {
             self.evict_oldest();
         }
     }
 
-    /// Removes all messages that have reached the age limit, except the `owed` ones. Those do not expire
+    /// Keeps an origin's messages from `first` on, until the next call of [`Cache::expire_except`].
+    pub(crate) fn hold(&mut self, first: MessageId) {
+        let held = self.held.entry(first.origin).or_insert(first.sequence);
+        *held = first.sequence.min(*held);
+    }
+
+    /// Removes all messages that have reached the age limit, except the `held` ones. Those do not expire
     /// until the next call.
     pub(crate) fn expire_except(
         &mut self,
-        owed: OrderedMap<Instance, u64>,
+        held: OrderedMap<Instance, u64>,
         now: Instant,
         config: &CacheConfig,
     ) {
-        self.owed = owed;
+        self.held = held;
         self.expire(now, config);
-        if !self.owed.is_empty() {
-            let max_age = self.max_age(now, config);
-            self.evict_if(|arrived_at, _| now.since(arrived_at) >= max_age);
+        if !self.held.is_empty() || !self.expired.is_empty() {
+            self.evict_if(|arrived_at, _| now.since(arrived_at) >= config.age);
+            self.expired.retain(|origin, _| self.held.contains_key(origin));
         }
     }
 
-    fn max_age(&self, now: Instant, config: &CacheConfig) -> Duration {
-        let is_deferred = self.deferred_until.is_some_and(|until| now < until);
-        config.age.saturating_add(if is_deferred { config.age / 4 } else { Duration::ZERO })
+    /// Whether any message of the entry with this key is held.
+    fn is_held(&self, id: MessageId) -> bool {
+        let Some(first_held) = self.held.get(&id.origin) else { return false };
+        self.entries.get(&id).is_some_and(|entry| entry.last_id().sequence >= *first_held)
     }
 
-    /// Whether any message of the entry with this key is owed.
-    fn is_owed(&self, id: MessageId) -> bool {
-        let Some(first_owed) = self.owed.get(&id.origin) else { return false };
-        self.entries.get(&id).is_some_and(|entry| entry.last_id().sequence >= *first_owed)
+    /// The number from which an origin's messages may be offered to a neighbor that holds none.
+    pub(crate) fn first_unexpired(&self, origin: Instance) -> u64 {
+        self.expired.get(&origin).map_or(0, |last| last.saturating_add(1))
     }
 
-    /// Raises the age limit by one cleanup interval for a while, so that what is cached now stays.
-    pub(crate) const fn defer_expiry(&mut self, until: Instant) {
-        self.deferred_until = Some(until);
-    }
-
-    /// Evicts the entries that are too old and not owed. `is_too_old` gets the arrival and the last message of each.
+    /// Evicts the entries that are too old, or hides them if they are held. `is_too_old` gets the arrival and
+    /// the last message of each.
     pub(crate) fn evict_if(&mut self, is_too_old: impl Fn(Instant, MessageId) -> bool) {
         for (at, id) in core::mem::take(&mut self.order) {
-            let is_old = self.entries.get(&id).is_some_and(|entry| is_too_old(at, entry.last_id()));
-            match is_old && !self.is_owed(id) {
-                true => self.evict(id),
-                false => self.order.push_back((at, id)),
+            let Some(entry) = self.entries.get(&id) else { continue };
+            let last = entry.last_id();
+            let is_hidden = last.sequence < self.first_unexpired(id.origin);
+            let is_old = is_hidden || is_too_old(at, last);
+            if is_old && !self.is_held(id) {
+                self.evict(id);
+                continue;
             }
+            if is_old && !is_hidden && entry.state == State::Released {
+                self.expired.insert(id.origin, last.sequence);
+            }
+            self.order.push_back((at, id));
         }
     }
 
@@ -358,6 +366,10 @@ impl Cache {
         self.find(id).is_some_and(|(entry, _)| entry.state == State::Retained)
     }
 
+    pub(crate) fn is_released(&self, id: MessageId) -> bool {
+        self.find(id).is_some_and(|(entry, _)| entry.state == State::Released)
+    }
+
     /// The weight of the pinned messages of an origin after `id`.
     pub(crate) fn pinned_after(&self, id: MessageId) -> u64 {
         let later = self.entries.range(id..=MessageId { sequence: u64::MAX, ..id });
@@ -365,12 +377,12 @@ impl Cache {
         pinned.map(|(_, entry)| entry.weight()).sum()
     }
 
-    /// The weight of the cached messages of an origin from `first` to `last`.
-    pub(crate) fn weight_of(&self, first: MessageId, last: u64) -> u64 {
+    /// The weight of the cached messages of an origin from `first` on.
+    pub(crate) fn weight_from(&self, first: MessageId) -> u64 {
         let from = self.find(first).map_or(first, |(entry, _)| entry.first.id);
-        let entries = self.entries.range(from..=MessageId { sequence: last, ..first });
+        let entries = self.entries.range(from..=MessageId { sequence: u64::MAX, ..first });
         let before = first.sequence.saturating_sub(1);
-        entries.map(|(_, entry)| entry.weight_up_to(last) - entry.weight_up_to(before)).sum()
+        entries.map(|(_, entry)| entry.weight() - entry.weight_up_to(before)).sum()
     }
 
     /// The pins for an origin that has no pinned message. Its offsets continue those in the cache.
@@ -521,9 +533,10 @@ impl Cache {
         self.entries.is_empty()
     }
 
-    /// All cached messages, as ranges of sequence numbers by origin.
+    /// The cached messages that have not expired, as ranges of sequence numbers by origin.
     pub(crate) fn ranges(&self) -> impl Iterator<Item = Range> {
-        let mut ranges = self.entries.values().map(Entry::range).peekable();
+        let ranges = self.entries.values().map(Entry::range);
+        let mut ranges = ranges.filter(|it| it.last >= self.first_unexpired(it.origin)).peekable();
         core::iter::from_fn(move || {
             let mut range = ranges.next()?;
             while let Some(next) = ranges.next_if(|next| {
@@ -670,6 +683,7 @@ impl Hash for Cache {
 mod tests {
     use super::*;
     use crate::messaging::broadcast::tests::net;
+    use crate::types::Duration;
     use alloc::vec;
 
     /// A run of one message.
@@ -778,37 +792,37 @@ mod tests {
     }
 
     #[test]
-    fn an_owed_message_outlasts_the_age_limit_but_not_the_size_limit() {
+    fn a_held_message_outlasts_the_age_limit_but_not_the_size_limit_and_is_not_listed() {
         let config = CacheConfig { messages: 5, ..CacheConfig::default() };
         let mut cache = Cache::default();
         for (node, sequence) in [(1, 1), (1, 2), (1, 3), (1, 4), (2, 9)] {
             insert(&mut cache, &message(node, sequence, 10), Instant::from_secs(sequence), &config);
         }
+        let cached = |cache: &Cache| {
+            Vec::from_iter((1..9).filter(|it| cache.contains(net::message(1, *it).id)))
+        };
 
         let late = Instant::from_secs(9) + config.age;
-        let mut owed = OrderedMap::new();
-        owed.insert(net::message(1, 1).id.origin, 2);
-        cache.expire_except(owed, late, &config);
-        assert_eq!(ranges(&cache), [(2, 4)]);
+        let mut held = OrderedMap::new();
+        held.insert(net::message(1, 1).id.origin, 2);
+        cache.expire_except(held, late, &config);
+        assert_eq!((cached(&cache), ranges(&cache)), ([2, 3, 4].into(), Vec::new()));
         (6..=8).for_each(|it| _ = insert(&mut cache, &message(1, it, 10), late, &config));
-        assert_eq!(ranges(&cache), [(3, 4), (6, 8)]);
+        assert_eq!((cached(&cache), ranges(&cache)), ([3, 4, 6, 7, 8].into(), [(6, 8)].into()));
 
         cache.expire_except(OrderedMap::new(), late, &config);
-        assert_eq!(ranges(&cache), [(6, 8)]);
+        assert_eq!(cached(&cache), [6, 7, 8]);
     }
 
     #[test]
-    fn the_weights_of_adjacent_ranges_add_up_within_an_entry() {
+    fn the_weight_from_a_message_on_may_begin_within_an_entry() {
         let mut cache = Cache::default();
         insert(&mut cache, &run(1..=20), Instant::ZERO, &CacheConfig::default());
         insert(&mut cache, &message(1, 5, 10), Instant::ZERO, &CacheConfig::default());
-        let weight = |first, last| cache.weight_of(net::message(3, first).id, last);
-        assert!(weight(1, 7) > 0 && weight(8, 20) > weight(9, 20));
-        assert_eq!(
-            weight(1, 7) + weight(8, u64::MAX),
-            cache.pins_for(net::message(3, 1).id.origin).end()
-        );
-        assert_eq!(weight(21, u64::MAX), 0);
+        let weight = |first| cache.weight_from(net::message(3, first).id);
+        assert!(weight(1) > weight(8) && weight(8) > weight(9));
+        assert_eq!(weight(1), cache.pins_for(net::message(3, 1).id.origin).end());
+        assert_eq!(weight(21), 0);
     }
 
     #[test]

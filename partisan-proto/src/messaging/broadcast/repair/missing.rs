@@ -8,7 +8,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use super::probes::Probe;
+use super::fetch::Fetch;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::ranges::Ranges;
 use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
@@ -45,7 +45,9 @@ pub(super) struct Gap {
     pub(super) offers: Vec<Offer>,
     /// The wait for the offered messages. `None` if none is offered.
     pub(super) wait: Option<Wait>,
-    pub(super) request: Option<Request>,
+    pub(super) fetch: Option<Fetch>,
+    /// The neighbor whose queue may still have requested messages, even if the fetch has ended.
+    pub(super) queued_at: Option<NodeId>,
     /// The neighbor from which the last message came.
     pub(super) last_sender: Option<NodeId>,
     /// The first missing message if it has lacked an offer, and when it first did.
@@ -70,13 +72,6 @@ pub(super) struct Offer {
     /// How many requests in a row it has not answered.
     pub(super) attempts: u8,
     pub(super) asked_at: Option<Instant>,
-    /// The last message of the backlog that it was asked for in full, or 0.
-    pub(super) requested: u64,
-    pub(super) probe: Probe,
-    /// Whether the last request to it was a probe, even if that has been forgotten since.
-    pub(super) was_probed: bool,
-    /// When it last sent a duplicate of a message before the awaited ones.
-    pub(super) duplicate_at: Option<Instant>,
 }
 
 /// The time that offered messages get to arrive, by eager push or after a request.
@@ -94,22 +89,14 @@ pub(super) struct Wait {
     pub(super) arrived: u64,
 }
 
-/// The last GRAFT for an origin.
-#[derive(Debug)]
-pub(super) struct Request {
-    pub(super) node: NodeId,
-    /// The requested messages that have not arrived. A probe stands for its whole backlog.
-    pub(super) numbers: Ranges,
-    /// Until when the neighbor's word holds that they are in transit. Without its word, the time of the
-    /// request or of its last reply.
-    pub(super) in_transit_until: Instant,
-    /// The lowest number that its notices have named. They stand for the later ones too.
-    pub(super) in_transit: Option<u64>,
-}
-
 impl Gap {
     pub(super) fn offer(&mut self, node: NodeId) -> Option<&mut Offer> {
         self.offers.iter_mut().find(|offer| offer.node == node)
+    }
+
+    /// A neighbor's offer, if it includes this message.
+    pub(super) fn offer_of(&self, node: NodeId, sequence: u64) -> Option<&Offer> {
+        self.offers.iter().find(|offer| offer.node == node && offer.numbers.contains(sequence))
     }
 
     /// The first offered message that is not in `seen`.
@@ -156,9 +143,8 @@ impl Gap {
 
     /// Ends the current wait at `now`, unless it is for the reply of another neighbor than `node`.
     pub(super) fn expedite(&mut self, node: Option<NodeId>, now: Instant) {
-        if self.request.as_ref().is_none_or(|request| Some(request.node) == node) {
+        if self.fetch.as_ref().is_none_or(|fetch| Some(fetch.source) == node) {
             self.wait.iter_mut().for_each(|wait| wait.deadline = wait.deadline.min(now));
-            self.request.iter_mut().for_each(|request| request.in_transit_until = now);
         }
     }
 }
@@ -173,10 +159,6 @@ impl Offer {
             received: 0,
             attempts: 0,
             asked_at: None,
-            requested: 0,
-            probe: Probe::Untried,
-            was_probed: false,
-            duplicate_at: None,
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Repair: getting the messages that the tree did not deliver, or finding that they are lost. It never
 //! sees a payload.
 //!
-//! - **State:** for each origin with a gap, the neighbors' offers, one wait and one request (`missing.rs`).
+//! - **State:** for each origin with a gap, the neighbors' offers, one wait (`missing.rs`) and one fetch (`fetch.rs`).
 //! - **Inputs:** offers (`offers.rs`), arrivals, denials, and the timer of each gap.
-//! - **Outputs:** a [`Decision`] to request messages (`requests.rs`, `probes.rs`), to poll for them, or to
+//! - **Outputs:** a [`Decision`] to request messages (`requests.rs`), to poll for them, or to
 //!   report them as lost (`losses.rs`).
 //! - **Invariant:** each message that is known to exist arrives, is reported as lost, or is history: it
 //!   precedes this node's join.
@@ -12,23 +12,22 @@
 
 mod delay;
 mod exchange;
+mod fetch;
 mod losses;
 mod missing;
 mod offers;
-mod probes;
 mod requests;
 #[cfg(test)]
 mod tests;
 
 pub(super) use exchange::{Exchanges, send_holdings};
-pub(super) use probes::MIN_PROBE;
 pub(super) use requests::Expected;
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use self::delay::DelayEstimator;
-use self::missing::{Missing, Offer, Recent};
+use self::missing::{Missing, Recent};
 use super::env::Env;
 use super::flow::Supplier;
 use super::log::{Loss, Seen};
@@ -54,8 +53,6 @@ pub(crate) struct Repair {
 #[derive(Debug, Default, Hash)]
 struct Source {
     round_trip: Option<Duration>,
-    /// The shortest so far, which includes the least queueing.
-    min_round_trip: Option<Duration>,
     /// How long requested messages take to arrive. This is longer than the round trip if the
     /// connection is saturated.
     reply_delay: DelayEstimator,
@@ -63,14 +60,12 @@ struct Source {
     offers: usize,
     /// The bytes of application broadcasts that have arrived from it.
     arrived: u64,
-    /// The bytes of all broadcasts that have arrived from it while any were missing.
-    bytes: u64,
-    /// How many of its replies were not part of a probe.
-    beyond_probes: u64,
-    /// When it last sent requested messages, and how many bytes that were.
-    last_reply: Option<(Instant, u64)>,
-    /// The longest recent pause between two of them. On a crowded link that is many round trips.
-    reply_pause: Duration,
+    /// The last message of each origin that it was asked for. It outlasts the gap, because late replies must be
+    /// acknowledged too.
+    requested: OrderedMap<Instance, u64>,
+    /// When a requested message last arrived from it, and the bytes of those since the last acknowledgment.
+    replied_at: Instant,
+    unacknowledged: u64,
 }
 
 /// How an origin's messages are expected to reach this node.
@@ -87,10 +82,10 @@ pub(crate) struct Path<'a> {
 /// What to do about an origin's missing messages.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
-    /// Request these from a neighbor, and make the link eager if a tree is named.
-    Graft { node: NodeId, tree: Option<TreeId>, named: Vec<u64> },
-    /// Request the first messages of a busy origin by name, and the rest as ranges. The neighbor becomes the
-    /// supplier, unless they are all history.
+    /// Request the first messages by name, and the rest as ranges. Make the link eager if a tree is named.
+    Graft { node: NodeId, tree: Option<TreeId>, named: Vec<u64>, rest: Ranges },
+    /// Request messages of a busy origin in the same way. The neighbor becomes the supplier, unless they are all
+    /// history.
     Supply { node: NodeId, named: Vec<u64>, rest: Ranges },
     /// A neighbor has left the requests for this many messages unanswered.
     Unanswered(u64),
@@ -127,7 +122,7 @@ impl Repair {
     pub(crate) fn postpone(&mut self, cx: &Env<'_>, origin: Instance) {
         let Some(gap) = self.missing.get_mut(origin) else { return };
         gap.wait = None;
-        gap.request = None;
+        gap.fetch = None;
         gap.unoffered = None;
         self.missing.set_due(origin, Some(cx.now + cx.config.broadcast.graft_timeout));
     }
@@ -169,14 +164,14 @@ impl Repair {
     pub(crate) fn on_round_trip(&mut self, node: NodeId, span: Duration) {
         if let Some(source) = self.sources.get_mut(&node) {
             source.round_trip = Some(span);
-            source.min_round_trip = Some(source.min_round_trip.map_or(span, |min| min.min(span)));
         }
     }
 
-    pub(crate) fn on_payloads(&mut self, from: NodeId, bytes: u64) {
-        if let Some(source) = self.sources.get_mut(&from) {
-            source.arrived += bytes;
-        }
+    /// Forgets the long delays of a congested tree, which would slow its repair now that the load is over.
+    pub(crate) fn on_supplier_ended(&mut self, cx: &Env<'_>) {
+        let initial = DelayEstimator::new(cx.config.broadcast.graft_timeout);
+        let long = self.eager_delays.iter_mut().filter(|it| it.timeout() > initial.timeout());
+        long.for_each(|delay| *delay = initial);
     }
 
     /// Shortens the wait for a neighbor's replies, because they may have been lost with a lane.
@@ -184,9 +179,8 @@ impl Repair {
         let soon = cx.now + cx.config.broadcast.max_graft_timeout;
         for origin in self.missing.origins() {
             let Some(gap) = self.missing.get_mut(origin) else { continue };
-            gap.offer(node).into_iter().for_each(Offer::forget_requests);
-            if let Some(request) = gap.request.as_mut().filter(|request| request.node == node) {
-                request.in_transit_until = request.in_transit_until.min(soon);
+            if let Some(fetch) = gap.fetch.as_mut().filter(|fetch| fetch.source == node) {
+                fetch.in_transit_until = fetch.in_transit_until.min(soon);
                 self.missing.set_due_by(origin, soon);
             }
         }

@@ -7,13 +7,18 @@
 use alloc::vec::Vec;
 
 use super::missing::{Offer, Staleness};
-use super::requests::MAX_NAMED;
 use super::{Path, Repair};
+use crate::interface::Change;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::log::Seen;
 use crate::types::ranges::Ranges;
 use crate::types::{Instance, MessageId, NodeId};
-use crate::wire::{Announcement, Progress, Subject};
+use crate::wire::{Announcement, Progress, Range, Subject};
+
+/// The most messages that a node requests from a store at once. Far more would overflow the send queue.
+const MAX_NAMED: usize = 8_192;
+/// The fewest messages for which a round trip is measured. The history of an ordinary join is shorter.
+const MIN_MEASURED: usize = 32;
 
 impl Repair {
     /// Handles one entry of an IHAVE.
@@ -63,6 +68,22 @@ impl Repair {
     ) {
         if self.record_offer(cx, seen, from, path.origin, range).is_some() {
             self.await_offered(cx, seen, path);
+        }
+    }
+
+    /// Measures the round trip to a neighbor that has just offered a backlog, so that the nearest one is asked.
+    pub(crate) fn measure_holder(
+        &self,
+        cx: &mut Env<'_>,
+        seen: &Seen,
+        node: NodeId,
+        held: &[Range],
+    ) {
+        let missing = |it: &Range| seen.numbers(it.origin).missing(it.first, it.last);
+        if self.sources.get(&node).is_some_and(|source| source.round_trip.is_none())
+            && held.iter().flat_map(missing).nth(MIN_MEASURED - 1).is_some()
+        {
+            cx.change(Change::Measure { node });
         }
     }
 
@@ -182,9 +203,9 @@ impl Repair {
         let highest = offer.numbers.last().map_or(last, |offered| offered.min(last));
         offer.numbers.remove_range(first, last);
 
-        if let Some(request) = gap.request.as_mut().filter(|request| request.node == from) {
-            request.numbers.remove_range(first, last);
-            if request.numbers.skip_all_in(seen.numbers(origin)).is_none() {
+        if let Some(fetch) = gap.fetch.as_mut().filter(|fetch| fetch.source == from) {
+            fetch.numbers.remove_range(first, last);
+            if fetch.numbers.skip_all_in(seen.numbers(origin)).is_none() {
                 // A denial answers the request. Otherwise a status with many holes would be dropped and
                 // renewed forever, and each time restart the wait before a loss is reported.
                 if let Some(offer) = gap.offer(from).filter(|offer| highest <= offer.received) {
@@ -197,7 +218,6 @@ impl Repair {
         if let Some(seen) = seen.get_mut(origin) {
             seen.on_revealed(highest, None);
         }
-        self.on_answered(cx, from, origin, (first, last));
         self.missing.set_due_by(origin, cx.now);
     }
 
@@ -231,8 +251,8 @@ impl Repair {
             Vec::from_iter(self.missing.with_subject(origin).filter(|it| denied.contains(*it)));
         stored.iter().for_each(|sequence| denied.remove_range(*sequence, *sequence));
 
-        let request = self.missing.get_mut(origin).and_then(|gap| gap.request.as_ref());
-        if request.is_some_and(|request| request.node == from) {
+        let fetch = self.missing.get(origin).and_then(|gap| gap.fetch.as_ref());
+        if fetch.is_some_and(|fetch| fetch.source == from) {
             stored.truncate(MAX_NAMED);
             self.send_grafts(cx, from, None, origin, &stored);
         }

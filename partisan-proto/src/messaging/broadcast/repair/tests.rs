@@ -1,7 +1,5 @@
 //! Repair alone, and what the tests of several nodes need of its state.
 
-use alloc::vec;
-
 use super::*;
 use crate::messaging::broadcast::tests::net::message;
 use crate::messaging::broadcast::tests::solo::Solo;
@@ -22,7 +20,7 @@ impl Repair {
 
     pub(crate) fn forget_request(&mut self, origin: Instance) {
         let gap = self.missing.get_mut(origin).unwrap();
-        gap.request = None;
+        gap.fetch = None;
         gap.wait = None;
     }
 }
@@ -61,7 +59,9 @@ impl Receiver {
         let message = message(7, sequence);
         _ = self.seen.insert(cx, message.id, sequence, None);
         self.repair.expect_up_to(cx, &mut self.seen, from, message.id);
-        self.repair.on_arrived(cx, &self.seen, path(&self.trees), from, &[message.into()]);
+        let run = [message.into()];
+        self.repair.on_payloads(cx, from, &run, run[0].frame_len() as u64);
+        self.repair.on_arrived(cx, &self.seen, path(&self.trees), from, &run);
     }
 
     /// Lets the timer expire until there is a decision.
@@ -69,18 +69,21 @@ impl Receiver {
         loop {
             let wait = self.repair.next_due()?.since(self.solo.cx().now);
             self.solo.pass(wait);
-            let cx = &mut self.solo.cx();
-            let path = path(&self.trees);
-            self.repair.pop_due(cx.now);
-
-            let first = self.repair.first_overdue(cx, &self.seen, path);
-            let decision = first
-                .and_then(|first| self.repair.on_overdue(cx, &mut self.seen, path, first))
-                .or_else(|| self.repair.check_for_loss(cx, &mut self.seen, origin()));
-            if decision.is_some() {
-                return decision;
+            if let Some(decision) = self.on_timer() {
+                return Some(decision);
             }
         }
+    }
+
+    fn on_timer(&mut self) -> Option<Decision> {
+        let cx = &mut self.solo.cx();
+        let path = path(&self.trees);
+        self.repair.pop_due(cx.now)?;
+
+        let first = self.repair.first_overdue(cx, &self.seen, path);
+        first
+            .and_then(|first| self.repair.on_overdue(cx, &mut self.seen, path, first))
+            .or_else(|| self.repair.check_for_loss(cx, &mut self.seen, origin()))
     }
 }
 
@@ -98,8 +101,7 @@ fn the_neighbors_that_announced_an_overdue_message_are_asked_in_turn() {
     receiver.announce(one, 1);
     receiver.announce(other, 1);
     for node in [one.min(other), one.max(other), one.min(other)] {
-        let graft = Decision::Graft { node, tree: Some(TreeId::Shared), named: vec![1] };
-        assert_eq!(receiver.decide(), Some(graft));
+        assert_eq!(receiver.decide(), graft(node, 1..=1));
     }
 }
 
@@ -133,8 +135,7 @@ fn a_silent_holder_of_the_oldest_message_does_not_block_the_later_ones() {
     receiver.solo.pass(Duration::from_millis(100));
     receiver.announce(other, 2);
     for (node, sequence) in [(silent, 1), (other, 2)] {
-        let graft = Decision::Graft { node, tree: Some(TreeId::Shared), named: vec![sequence] };
-        assert_eq!(receiver.decide(), Some(graft));
+        assert_eq!(receiver.decide(), graft(node, sequence..=sequence));
     }
 }
 
@@ -183,149 +184,89 @@ fn a_node_depends_on_a_former_neighbor_until_a_current_one_offers_as_much() {
     }
 }
 
-/// A receiver that has asked the first of three holders for 96 messages, and then probed the second.
-fn probing() -> (Receiver, [NodeId; 3]) {
+fn graft(node: NodeId, numbers: core::ops::RangeInclusive<u64>) -> Option<Decision> {
+    let tree = Some(TreeId::Shared);
+    Some(Decision::Graft { node, tree, named: numbers.collect(), rest: Ranges::EMPTY })
+}
+
+/// A receiver that has asked the first of three holders for 96 messages.
+fn fetching() -> (Receiver, [NodeId; 3]) {
     let (mut receiver, mut holders) = Receiver::new();
     holders.sort();
     for holder in holders {
         (1..=96).for_each(|sequence| receiver.announce(holder, sequence));
     }
     assert_eq!(receiver.decide(), graft(holders[0], 1..=96));
-    assert_eq!(receiver.decide(), graft(holders[1], 1..=6));
     (receiver, holders)
 }
 
-fn graft(node: NodeId, numbers: core::ops::RangeInclusive<u64>) -> Option<Decision> {
-    Some(Decision::Graft { node, tree: Some(TreeId::Shared), named: numbers.collect() })
-}
-
-#[test]
-fn a_probe_wins_only_if_its_rate_after_the_round_trip_is_far_higher() {
-    for (round_trip, is_faster) in [(95, true), (50, false)] {
-        let (mut receiver, [first, second, third]) = probing();
-        receiver.repair.on_round_trip(second, Duration::from_millis(round_trip));
-        // A later sample includes queueing.
-        receiver.repair.on_round_trip(second, Duration::from_millis(100));
-        receiver.solo.pass(Duration::from_millis(100));
-        (1..=3).for_each(|sequence| receiver.arrive(first, sequence));
-        (4..=6).for_each(|sequence| receiver.arrive(second, sequence));
-        let expected = if is_faster { graft(second, 7..=96) } else { graft(third, 7..=11) };
-        assert_eq!(receiver.decide(), expected);
+impl Receiver {
+    /// Lets a neighbor send one message in each interval, until there is a decision. Returns the time until then.
+    fn trickle(&mut self, from: NodeId, interval: Duration) -> (Duration, Option<Decision>) {
+        let began = self.solo.cx().now;
+        for sequence in self.seen.received(origin()) + 1..=96 {
+            self.solo.pass(interval);
+            self.arrive(from, sequence);
+            if let Some(decision) = self.on_timer() {
+                return (self.solo.cx().now.since(began), Some(decision));
+            }
+        }
+        (self.solo.cx().now.since(began), None)
     }
 }
 
 #[test]
-fn a_neighbor_whose_cache_has_lost_the_probe_is_asked_for_the_rest_at_once() {
-    let (mut receiver, [_, second, _]) = probing();
-    let cx = &receiver.solo.cx();
-    let denied_at = cx.now;
-    receiver.repair.withdraw_offer(cx, &mut receiver.seen, second, origin(), (1, 6));
-    assert_eq!(receiver.decide(), graft(second, 7..=96));
-    assert_eq!(receiver.solo.cx().now, denied_at);
+fn a_silent_source_is_replaced_after_a_timeout_that_doubles() {
+    let (mut receiver, [first, second, third]) = fetching();
+    for (node, timeout) in [(second, 250), (third, 500), (first, 1_000)] {
+        let asked_at = receiver.solo.cx().now;
+        assert_eq!(receiver.decide(), graft(node, 1..=96));
+        assert_eq!(receiver.solo.cx().now.since(asked_at).as_millis(), timeout);
+    }
 }
 
 #[test]
-fn an_unfinished_probe_is_repeated_by_its_last_message() {
-    let (mut receiver, [debtor, second, third]) = probing();
-    assert_eq!(receiver.decide(), graft(third, 1..=6));
-    assert_eq!(receiver.decide(), graft(debtor, 1..=4));
-    assert_eq!(receiver.decide(), graft(second, 6..=6));
-
-    // The others were dropped, so they are part of the rest.
-    receiver.arrive(second, 6);
-    let named = Vec::from_iter((1..=96).filter(|sequence| *sequence != 6));
-    let tree = Some(TreeId::Shared);
-    assert_eq!(receiver.decide(), Some(Decision::Graft { node: second, tree, named }));
+fn a_slow_source_is_replaced_after_a_tenure_that_doubles() {
+    let (mut receiver, [first, second, third]) = fetching();
+    let interval = Duration::from_millis(125);
+    for (source, next, tenure) in [(first, second, 1), (second, third, 2), (third, first, 4)] {
+        let (elapsed, decision) = receiver.trickle(source, interval);
+        assert!(matches!(decision, Some(Decision::Graft { node, .. }) if node == next));
+        assert_eq!(elapsed.as_secs(), tenure);
+    }
 }
 
 #[test]
-fn the_end_of_a_long_probe_does_not_count_as_a_prompt_answer() {
-    let (mut receiver, [debtor, second, third]) = probing();
-    receiver.solo.pass(BroadcastConfig::default().max_graft_timeout);
-    receiver.arrive(debtor, 1);
-    receiver.arrive(second, 2);
-    assert!(matches!(receiver.decide(), Some(Decision::Graft { node, .. }) if node == third));
-    assert!(matches!(receiver.decide(), Some(Decision::Graft { node, .. }) if node == debtor));
-    assert_eq!(receiver.decide(), graft(second, 6..=6));
+fn a_tenure_lasts_for_eight_replies_however_long_they_take() {
+    let (mut receiver, [first, second, _]) = fetching();
+    let interval = Duration::from_secs(3);
+    assert_eq!(receiver.trickle(first, interval), (8 * interval, graft(second, 9..=96)));
 }
 
-/// A receiver that has asked its only holder for 96 messages, and then probed it.
-fn probing_the_debtor() -> (Receiver, NodeId) {
-    let (mut receiver, [debtor, ..]) = Receiver::new();
-    (1..=96).for_each(|sequence| receiver.announce(debtor, sequence));
-    assert_eq!(receiver.decide(), graft(debtor, 1..=96));
-    assert_eq!(receiver.decide(), graft(debtor, 1..=4));
-    (receiver, debtor)
+#[test]
+fn the_only_holder_is_not_asked_again_while_it_is_sending() {
+    let (mut receiver, [holder, ..]) = Receiver::new();
+    (1..=96).for_each(|sequence| receiver.announce(holder, sequence));
+    assert_eq!(receiver.decide(), graft(holder, 1..=96));
+    assert_eq!(receiver.trickle(holder, Duration::from_millis(400)).1, None);
 }
 
 #[test]
 fn a_live_message_does_not_hide_that_a_request_was_dropped() {
-    let (mut receiver, debtor) = probing_the_debtor();
-    [97, 1, 2, 3, 4].into_iter().for_each(|sequence| receiver.arrive(debtor, sequence));
-    assert_eq!(receiver.decide(), graft(debtor, 5..=96));
+    let (mut receiver, [first, second, _]) = fetching();
+    let asked_at = receiver.solo.cx().now;
+    receiver.solo.pass(Duration::from_millis(200));
+    receiver.arrive(first, 97);
+    assert_eq!(receiver.decide(), graft(second, 1..=96));
+    assert_eq!(receiver.solo.cx().now.since(asked_at).as_millis(), 250);
 }
 
 #[test]
-fn a_debtor_that_goes_on_beyond_its_probe_is_not_asked_for_everything_again() {
-    let (mut receiver, debtor) = probing_the_debtor();
-    (1..=5).for_each(|sequence| receiver.arrive(debtor, sequence));
-    assert_eq!(receiver.decide(), graft(debtor, 6..=9));
-}
-
-#[test]
-fn the_warning_of_a_debtor_does_not_end_the_probe_of_another_neighbor() {
-    let (mut receiver, [debtor, _, third]) = probing();
-    let Receiver { solo, repair, seen, trees } = &mut receiver;
-    assert_eq!(repair.on_warning(&mut solo.cx(), seen, path(trees), debtor), None);
-    assert!(repair.on_warning(&mut solo.cx(), seen, path(trees), third).is_some());
-}
-
-#[test]
-fn the_notice_of_a_forgotten_probe_does_not_delay_the_backlog() {
-    let (mut receiver, [_, second, third]) = probing();
-    receiver.repair.on_replies_lost(&receiver.solo.cx(), second);
+fn the_notice_of_a_former_source_does_not_delay_the_backlog() {
+    let (mut receiver, [first, second, third]) = fetching();
+    assert_eq!(receiver.decide(), graft(second, 1..=96));
     let noticed_at = receiver.solo.cx().now;
-    assert!(receiver.repair.on_in_transit(&receiver.solo.cx(), second, message(7, 1).id));
-    assert_eq!(receiver.decide(), graft(third, 1..=6));
+    assert!(receiver.repair.on_in_transit(&receiver.solo.cx(), first, message(7, 1).id));
+    assert_eq!(receiver.decide(), graft(third, 1..=96));
     assert!(receiver.solo.cx().now.since(noticed_at) < Duration::from_secs(1));
-}
-
-#[test]
-fn the_notice_of_a_probed_debtor_holds_only_if_it_has_no_rival() {
-    let wait_after_notice = |mut receiver: Receiver, debtor| {
-        let noticed_at = receiver.solo.cx().now;
-        assert!(receiver.repair.on_in_transit(&receiver.solo.cx(), debtor, message(7, 1).id));
-        assert!(receiver.decide().is_some());
-        receiver.solo.cx().now.since(noticed_at)
-    };
-    let (receiver, debtor) = probing_the_debtor();
-    assert_eq!(wait_after_notice(receiver, debtor), BroadcastConfig::default().cache.age / 4);
-
-    let (mut receiver, [debtor, _, third]) = probing();
-    assert_eq!(receiver.decide(), graft(third, 1..=6));
-    assert_eq!(receiver.decide(), graft(debtor, 1..=4));
-    assert!(wait_after_notice(receiver, debtor) < Duration::from_secs(1));
-}
-
-#[test]
-fn a_debtor_gets_twice_the_time_of_a_slow_probe_to_go_on() {
-    let (mut receiver, debtor) = probing_the_debtor();
-    receiver.arrive(debtor, 1);
-    receiver.solo.pass(Duration::from_secs(1));
-    (2..=4).for_each(|sequence| receiver.arrive(debtor, sequence));
-    let answered_at = receiver.solo.cx().now;
-    assert_eq!(receiver.decide(), graft(debtor, 5..=96));
-    assert_eq!(receiver.solo.cx().now.since(answered_at), Duration::from_secs(2));
-}
-
-#[test]
-fn the_timeout_of_a_debtor_runs_while_another_neighbor_is_probed() {
-    let (mut receiver, [debtor, _, third]) = probing();
-    receiver.repair.on_round_trip(debtor, Duration::from_secs(2));
-    receiver.repair.on_round_trip(third, Duration::from_secs(1));
-    assert_eq!(receiver.decide(), graft(third, 1..=6));
-    receiver.arrive(debtor, 1);
-    let replied_at = receiver.solo.cx().now;
-    assert_eq!(receiver.decide(), graft(debtor, 2..=5));
-    assert_eq!(receiver.solo.cx().now.since(replied_at), Duration::from_secs(4));
 }

@@ -4,7 +4,6 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::net::{Net, ms};
-use crate::config::BroadcastConfig;
 use crate::interface::declaration;
 use crate::messaging::broadcast::flow::TICK;
 use crate::types::{Duration, HandlerId, MessageId};
@@ -24,7 +23,7 @@ fn requested() -> (Net, Vec<MessageId>) {
     net.connect(HOLDER, JOINER);
     let has_request = (0..1_000).any(|_| {
         net.advance(ms(1));
-        net.peers[HOLDER].broadcasts.counters().held_back > 0
+        net.peers[HOLDER].engine().flow.has_unsent()
     });
     assert!(has_request);
     net.filter = Box::new(|from, _, _| from != JOINER);
@@ -53,11 +52,4 @@ fn a_waiting_request_is_retried_at_each_tick() {
     net.open_lane(HOLDER, JOINER);
     net.advance(TICK + net.delay);
     assert!(ids.iter().all(|id| net.peers[JOINER].has(*id)));
-}
-
-#[test]
-fn a_request_waits_no_longer_than_the_longest_timeout() {
-    let (mut net, ids) = requested();
-    net.advance(BroadcastConfig::default().max_graft_timeout + ms(1));
-    assert_eq!(count_after_opening(net, &ids), 0);
 }

@@ -63,10 +63,13 @@ fn request(
     (net.counters().payloads - payloads, denied.flatten().collect())
 }
 
+/// In five round trips, the fetch window grows from one message to more than the 400.
 #[test]
-fn a_whole_backlog_takes_one_round_trip() {
+fn a_whole_backlog_takes_one_request() {
     let (mut net, _, ids) = diamond_with_backlog();
-    net.advance(net.delay * 3);
+    let grafts = net.counters().grafts;
+    net.advance(net.delay * 13);
+    assert_eq!(net.counters().grafts, grafts);
     assert_eq!(lacking(&net, 3, &ids), 0);
 }
 

@@ -8,7 +8,7 @@ use super::net::{Net, Peer, handler, ms};
 use crate::config::Config;
 use crate::interface::Notification;
 use crate::types::{Bounded, Duration};
-use crate::wire::{ControlMessage, Frame, Graft, PlumtreeMessage, TreeId};
+use crate::wire::{ControlMessage, FlowStatus, Frame, Graft, PlumtreeMessage, StatusKind, TreeId};
 
 /// The two links on which node 3 can get the messages of node 0.
 const LAST_HOPS: [(usize, usize); 2] = [(1, 3), (2, 3)];
@@ -86,6 +86,10 @@ fn a_node_that_lacks_the_whole_window_of_a_quiet_origin_is_skipped() {
     net.filter = Box::new(|from, to, frame| match frame {
         Frame::Broadcast(_) => to != 3,
         Frame::Control(ControlMessage::Plumtree(PlumtreeMessage::Graft(_))) => from != 3,
+        Frame::Control(message) => {
+            let status = message.clone().into_custom::<FlowStatus>();
+            !status.is_ok_and(|it| matches!(it.kind, StatusKind::Request(_)))
+        }
         _ => true,
     });
 
@@ -125,7 +129,8 @@ fn a_supplier_is_chosen_before_the_first_message_and_gets_time_to_reply() {
     assert_eq!(supplier(&net), Some(net.id(other)));
 
     net.congest(other, 3, false);
-    net.advance(ms(50));
+    // The fetch window needs four flights.
+    net.advance(7 * net.delay);
     assert!(ids.iter().all(|id| net.peers[3].has(*id)));
 }
 
@@ -178,7 +183,8 @@ fn a_node_that_receives_too_slowly_is_notified_of_its_losses() {
     LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
 
     let ids: Vec<_> = (0..10).map(|_| net.broadcast(0)).collect();
-    net.advance(Duration::from_secs(3));
+    // Each neighbor skips it once a request has stayed with that neighbor for two seconds.
+    net.advance(Duration::from_secs(60));
 
     LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, false));
     net.advance(Duration::from_secs(300));

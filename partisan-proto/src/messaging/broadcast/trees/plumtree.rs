@@ -16,7 +16,7 @@ use crate::messaging::broadcast::control::{is_control, is_flooded};
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::log::FirstSender;
 use crate::types::log::{Field, Scope, Value, debug};
-use crate::types::{Bounded, NodeId};
+use crate::types::{Bounded, Instance, NodeId};
 use crate::wire::{BroadcastMessage, Graft, PlumtreeMessage, TreeId};
 
 /// How many duplicates a grafted link may deliver before it is pruned. The same limit applies to
@@ -197,6 +197,16 @@ impl Trees {
         tree.graft(node);
         if tree.is_orphan(cx.me.instance) {
             tree.attach(node);
+        }
+    }
+
+    /// Grafts a former supplier, unless heartbeats repair the origin's tree. Duplicates may have pruned all other
+    /// paths while the supplier replaced them.
+    pub(crate) fn on_supplier_ended(&mut self, cx: &mut Env<'_>, origin: Instance, node: NodeId) {
+        let (id, tree) = self.resolve(true, origin);
+        if is_shaped_by_messages(cx, id) && tree.has_link(node) {
+            self.graft(cx, node, id);
+            send_graft(cx, node, id, "it was the supplier");
         }
     }
 
