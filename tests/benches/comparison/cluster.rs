@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use partisan_sim::services::Simulation;
-use partisan_tokio::{Node, Service, ServiceOptions, Settings};
+use partisan_tokio::{Node, NodeId, Service, ServiceOptions, Settings};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::common::{self, Outcome, Overlay, SECOND, address, id, name, pass};
 use crate::figures::{Figures, LoadFigures};
-use crate::scene::{Fault, FaultKind, Limit, Scene, Traffic};
+use crate::scene::{Fault, FaultKind, Limit, Scene, Sites, Traffic};
 use crate::tally::{Tally, Ticket};
 use crate::user::User;
 
@@ -91,6 +91,13 @@ impl Cluster {
                 network.slow(id(from), id(to), Some(bytes_per_second));
             }
         }
+        if let Some(Sites { first_far, bytes_per_second }) = self.scene.sites {
+            let [near, far] = self.sides(first_far);
+            network.limit_region_bandwidth(&near, &far, Some(bytes_per_second));
+        }
+        if self.scene.uplink.is_some() {
+            (0..self.scene.nodes()).for_each(|it| network.limit_uplink(id(it), self.scene.uplink));
+        }
     }
 
     async fn start(self: &Arc<Self>, machine: usize) {
@@ -116,6 +123,12 @@ impl Cluster {
                 links().for_each(|(from, to)| network.cut_one_way(from, to));
                 pass(span).await;
                 links().for_each(|(from, to)| network.heal_one_way(from, to));
+            }
+            FaultKind::Split => {
+                let [near, far] = self.sides(machine);
+                near.iter().for_each(|one| far.iter().for_each(|other| network.cut(*one, *other)));
+                pass(span).await;
+                network.heal();
             }
             FaultKind::PowerLoss | FaultKind::Kill | FaultKind::Restart => {
                 self.on_down(machine);
@@ -162,6 +175,11 @@ impl Cluster {
         // Dropping a handle can write to the network, whose observer takes the lock.
         drop(state);
         drop(node);
+    }
+
+    /// The machines before this one, and the others.
+    fn sides(&self, machine: usize) -> [Vec<NodeId>; 2] {
+        [0..machine, machine..self.scene.nodes()].map(|side| side.map(id).collect())
     }
 
     /// Both directions of the links from a machine to one other, or to all.
@@ -216,6 +234,9 @@ impl Cluster {
             "config.delivery.labels = ['causal']".into(),
             "config.broadcast.handlers = { load-0 = {}, load-1 = {} }".into(),
         ];
+        if let Some(age) = scene.cache_age {
+            lines.push(format!("config.broadcast.cache.age = '{}s'", age.as_secs()));
+        }
         if scene.has(Traffic::LatestValues) {
             lines.push("config.channels.latest.monotonic = true".into());
         }

@@ -18,6 +18,11 @@ pub(crate) struct Scene {
     pub(crate) starts: Vec<Duration>,
     pub(crate) latency: Duration,
     pub(crate) limit: Option<Limit>,
+    pub(crate) sites: Option<Sites>,
+    /// The bytes per second that each machine can send in all.
+    pub(crate) uplink: Option<u64>,
+    /// Replaces the default `broadcast.cache.age`, so that a short scene outlasts it.
+    pub(crate) cache_age: Option<Duration>,
     pub(crate) loads: Vec<Load>,
     pub(crate) faults: Vec<Fault>,
 }
@@ -26,6 +31,13 @@ pub(crate) struct Scene {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limit {
     pub(crate) machine: usize,
+    pub(crate) bytes_per_second: u64,
+}
+
+/// Two sites, whose connections share one link. The machines from `first_far` on are at the second.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sites {
+    pub(crate) first_far: usize,
     pub(crate) bytes_per_second: u64,
 }
 
@@ -91,6 +103,8 @@ pub(crate) enum FaultKind {
     Reset(Option<usize>),
     /// Cuts the link to one machine, or to all.
     Cut(Option<usize>),
+    /// Cuts the links between the earlier machines, and this and the later ones.
+    Split,
     PowerLoss,
     Kill,
     Restart,
@@ -173,6 +187,16 @@ impl fmt::Display for Scene {
         if let Some(Limit { machine, bytes_per_second }) = self.limit {
             writeln!(f, "  the links of n{machine} carry {} kbit/s", bytes_per_second / 125)?;
         }
+        if let Some(Sites { first_far, bytes_per_second }) = self.sites {
+            let kilobits = bytes_per_second / 125;
+            writeln!(f, "  the nodes from n{first_far} on share a link of {kilobits} kbit/s")?;
+        }
+        if let Some(bytes_per_second) = self.uplink {
+            writeln!(f, "  each uplink carries {} kbit/s", bytes_per_second / 125)?;
+        }
+        if let Some(age) = self.cache_age {
+            writeln!(f, "  broadcasts are cached for {age:?}")?;
+        }
         for (number, load) in self.loads.iter().enumerate() {
             writeln!(f, "  load {number}: {load}")?;
         }
@@ -209,6 +233,7 @@ impl fmt::Display for Fault {
             FaultKind::Pause => write!(f, "pauses for {span:.1?}"),
             FaultKind::Reset(other) => write!(f, "has its connections with {} reset", whom(other)),
             FaultKind::Cut(other) => write!(f, "is cut off from {} for {span:.1?}", whom(other)),
+            FaultKind::Split => write!(f, "and the later nodes are split off for {span:.1?}"),
             FaultKind::PowerLoss => write!(f, "loses power for {span:.1?}"),
             FaultKind::Kill => write!(f, "is killed, and starts again after {span:.1?}"),
             FaultKind::Restart => write!(f, "shuts down, and starts again after {span:.1?}"),

@@ -8,7 +8,8 @@
 //! The limited run must end right, with at most twice the bytes. It may take as long as the other run,
 //! plus five seconds, plus twice the time that its bytes need at their share of the link.
 //!
-//! The scenes of [`regions`] limit the link between two regions instead.
+//! The scenes of [`regions`] limit the link between two regions instead, and those of [`repairs`] have backlogs of
+//! broadcasts.
 //!
 //! ```sh
 //! PARTISAN_SIM_SEEDS=0..100 \
@@ -20,6 +21,7 @@ mod exchange;
 mod link;
 mod plan;
 mod regions;
+mod repairs;
 
 use std::time::Duration;
 

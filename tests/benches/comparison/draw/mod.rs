@@ -1,6 +1,8 @@
 //! Draws a scene from its number. Nothing here depends on the release, so both sides get the same.
 //!
-//! A change to this file renumbers the scenes, and so outdates `accepted.txt`.
+//! A change to this module renumbers the scenes, and so outdates `accepted.txt`.
+
+mod backlogs;
 
 use std::time::Duration;
 
@@ -24,7 +26,12 @@ struct Dice(Pcg64);
 /// Each `run` after the first shifts the scene's times a little. Another seed of the simulator
 /// barely moves timers, so it would repeat a coincidence of their phases.
 pub(crate) fn scene(number: u64, run: u64) -> Scene {
-    let mut scene = Dice(Pcg64::seed_from_u64(number)).scene();
+    let mut dice = Dice(Pcg64::seed_from_u64(number));
+    let mut scene = match number % 40 {
+        9 | 19 | 29 => dice.healed_partition(),
+        39 => dice.steady_joins(),
+        _ => dice.scene(),
+    };
     if run > 0 {
         Dice(Pcg64::seed_from_u64(!number ^ (run << 48))).shift(&mut scene);
     }
@@ -51,6 +58,9 @@ impl Dice {
             starts: Vec::from_iter((0..nodes as u32).map(|it| start_interval * it)),
             latency: self.latency(),
             limit: self.chance(20).then(|| self.limit(nodes)),
+            sites: None,
+            uplink: None,
+            cache_age: None,
             loads: Vec::new(),
             faults: Vec::new(),
         };
