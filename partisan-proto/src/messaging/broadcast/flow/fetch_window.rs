@@ -102,7 +102,9 @@ impl FetchWindow {
     /// Reopens a window that has been full for so long that its frames may be lost. It then takes later
     /// messages, whose acknowledgment settles the question without a duplicate.
     pub(super) fn write_off_if_stuck(&mut self, now: Instant, config: &BroadcastConfig) {
-        let timeout = self.timeout.max(config.max_graft_timeout);
+        // A message that is larger than the window takes that much longer.
+        let windows = u32::try_from(self.in_flight() / self.size.max(MIN_SIZE)).unwrap_or(u32::MAX);
+        let timeout = self.timeout.max(config.max_graft_timeout.saturating_mul(windows.max(1)));
         if self.capacity() == 0 && now.since(self.active_at) >= timeout {
             self.size = MIN_SIZE;
             self.arrived = self.sent;
@@ -113,7 +115,7 @@ impl FetchWindow {
 
     /// Forgets an earlier transfer, because the path may have changed since.
     pub(super) fn reset_if_idle(&mut self, now: Instant, config: &BroadcastConfig) {
-        if self.sent > 0 && now.since(self.active_at) > config.cache.age {
+        if self.sent > 0 && self.capacity() > 0 && now.since(self.active_at) > config.cache.age {
             *self = Self::default();
         }
     }
@@ -181,14 +183,25 @@ mod tests {
     }
 
     #[test]
+    fn a_large_message_gets_the_time_of_its_size() {
+        let config = BroadcastConfig::default();
+        let mut window = FetchWindow::default();
+        window.on_sent(Instant::ZERO, &frame(1, 10 * MIN_SIZE as usize));
+        for (factor, is_open) in [(9, false), (10, true)] {
+            window.write_off_if_stuck(Instant::ZERO + config.max_graft_timeout * factor, &config);
+            assert_eq!(window.capacity() > 0, is_open);
+        }
+    }
+
+    #[test]
     fn a_stuck_window_reopens_at_doubling_intervals() {
         let config = BroadcastConfig::default();
         let mut window = FetchWindow::default();
         let mut now = Instant::ZERO;
         for factor in [1, 2, 4] {
-            window.on_sent(now, &frame(factor.into(), 1 << 20));
+            window.on_sent(now, &frame(factor.into(), MIN_SIZE as usize));
             for is_open in [false, true] {
-                now = now + config.max_graft_timeout * factor / 2;
+                now += config.max_graft_timeout * factor / 2;
                 window.write_off_if_stuck(now, &config);
                 assert_eq!(window.capacity() > 0, is_open);
             }

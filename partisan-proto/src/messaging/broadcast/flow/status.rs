@@ -181,8 +181,10 @@ impl FlowControl {
         if !is_origin(cx.routes, from, origin)
             && let Some(link) = self.links.get_mut(&from)
         {
-            link.cursor(origin, flow).on_progress(progress, offset);
-            link.advance_hold(cx.now, origin);
+            let cursor = link.cursor(origin, flow);
+            let previous = cursor.received;
+            cursor.on_progress(progress, offset);
+            link.advance_hold(cx.now, origin, previous);
             link.park(origin, flow);
         }
     }

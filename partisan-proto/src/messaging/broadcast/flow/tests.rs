@@ -300,7 +300,15 @@ fn a_hold_survives_a_cancel_and_ends_when_the_neighbor_makes_no_progress() {
     assert_eq!(relay.review(100), Some(1));
     relay.acknowledge(relay.child, 1, INITIAL_WINDOW);
     relay.on_fetch(FetchMessage::Cancel(origin()));
-    assert_eq!([100, 20].map(|seconds| relay.review(seconds)), [Some(2), None]);
+    assert_eq!(relay.review(100), Some(2));
+    relay.acknowledge(relay.child, 4, INITIAL_WINDOW);
+    assert_eq!([100, 20].map(|seconds| relay.review(seconds)), [Some(5), None]);
+}
+
+#[test]
+fn a_hold_lasts_while_requested_messages_are_queued() {
+    let mut relay = serving();
+    assert_eq!([100; 3].map(|seconds| relay.review(seconds)), [Some(1); 3]);
 }
 
 #[test]

@@ -157,7 +157,7 @@ impl Repair {
 
         let replied_at = fetch.replied_at.max(source.replied_at);
         let timeout = self.reply_timeout(cx, fetch.source, fetch.turn).max(config.graft_timeout);
-        let timeout = timeout.max((fetch.max_interval * 3).min(config.cache.age / 4));
+        let timeout = timeout.max(fetch.max_interval * 3);
         if replied_at <= fetch.since || cx.now >= replied_at + timeout {
             return None;
         }

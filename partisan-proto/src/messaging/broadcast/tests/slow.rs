@@ -183,7 +183,7 @@ fn a_node_that_receives_too_slowly_is_notified_of_its_losses() {
     LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
 
     let ids: Vec<_> = (0..10).map(|_| net.broadcast(0)).collect();
-    // Each neighbor skips it once a request has stayed with that neighbor for two seconds.
+    // A neighbor skips it once a request has stayed there for two seconds, which takes several turns.
     net.advance(Duration::from_secs(60));
 
     LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, false));

@@ -58,26 +58,46 @@ fn a_backlog_is_fetched_about_once_and_disturbs_no_other_traffic() {
     ledger::sweep(Sweep::new(seeds).deadline(HOUR), play);
 }
 
-pub(crate) async fn play(simulation: Simulation, ledger: Ledger) -> Outcome {
-    let scene = Scene::draw(simulation.seed());
-    ledger.note(format!("{scene:?}"));
-    let network = SimulatedNetwork::new(simulation.seed()).latency(ms(1), ms(1));
-    let mut run = Run { scene, network, ledger, nodes: Vec::new(), inboxes: Vec::new() };
-    for number in 0..scene.near + scene.far {
-        let (node, inbox) = run.start(number).await?;
-        run.nodes.push(node);
-        run.inboxes.push(inbox);
-    }
-    scene.limit(&run.network);
-    pass(10 * SECOND).await;
+#[test]
+#[ignore = "long tier"]
+fn a_backlog_arrives_even_if_its_transfer_outlasts_the_age_limit() {
+    let seeds = range("PARTISAN_SIM_SEEDS", 0..tier::pick_with_nightly(6, 18, 100));
+    ledger::sweep(Sweep::new(seeds).deadline(2 * HOUR), async |simulation, ledger| {
+        let run = Run::prepare(Scene::draw_slow(simulation.seed()), &simulation, ledger).await?;
+        run.check_slow_repair().await;
+        run.end()
+    });
+}
 
-    run.miss_backlog().await?;
+pub(crate) async fn play(simulation: Simulation, ledger: Ledger) -> Outcome {
+    let run = Run::prepare(Scene::draw(simulation.seed()), &simulation, ledger).await?;
     tokio::try_join!(run.check_repair(), run.check_joiners())?;
-    run.nodes.iter().for_each(|node| run.network.kill(node.id()));
-    Ok(())
+    run.end()
 }
 
 impl Run {
+    /// Starts the nodes, and lets the far ones miss the backlog.
+    async fn prepare(scene: Scene, simulation: &Simulation, ledger: Ledger) -> Outcome<Self> {
+        ledger.note(format!("{scene:?}"));
+        let network = SimulatedNetwork::new(simulation.seed()).latency(ms(1), ms(1));
+        let mut run = Self { scene, network, ledger, nodes: Vec::new(), inboxes: Vec::new() };
+        for number in 0..scene.near + scene.far {
+            let (node, inbox) = run.start(number).await?;
+            run.nodes.push(node);
+            run.inboxes.push(inbox);
+        }
+        scene.limit(&run.network);
+        pass(10 * SECOND).await;
+
+        run.miss_backlog().await?;
+        Ok(run)
+    }
+
+    fn end(self) -> Outcome {
+        self.nodes.iter().for_each(|node| self.network.kill(node.id()));
+        Ok(())
+    }
+
     async fn start(&self, number: usize) -> Outcome<(Node, Arc<Mutex<Inbox>>)> {
         let node = self.scene.start(&self.network, number).await?;
         node.register_function("ping", async |(): ()| Ok::<(), ()>(()))?;
@@ -138,10 +158,10 @@ impl Run {
             calls.extend(self.call_far_node(calls.len()));
             pass(LIVE_INTERVAL).await;
             if received().all(|count| count > 0) {
-                began.get_or_insert(ledger.now());
+                began.get_or_insert_with(|| ledger.now());
             }
             if received().all(|count| count == scene.count) {
-                ended.get_or_insert(ledger.now());
+                ended.get_or_insert_with(|| ledger.now());
             }
         }
         let bytes = *bytes.lock().unwrap();
@@ -172,6 +192,21 @@ impl Run {
             format!("one takes {delay:?}")
         });
         Ok(())
+    }
+
+    /// Heals the partition, and waits for as long as the link takes for three copies of the backlog.
+    async fn check_slow_repair(&self) {
+        let Self { scene, ledger, .. } = self;
+        self.network.heal();
+        let seconds = 3 * (scene.count * scene.size) as u64 / scene.speed();
+        let deadline = ledger.now() + Duration::from_secs(seconds);
+        let received = || self.inboxes[scene.near].lock().unwrap().backlog;
+        while received() < scene.count && ledger.now() < deadline {
+            pass(SECOND).await;
+        }
+        ledger.check("the backlog arrives", received() == scene.count, || {
+            format!("the far node has {}", received())
+        });
     }
 
     /// Calls the far nodes in turn, if they are connected. The task returns whether the call has succeeded.

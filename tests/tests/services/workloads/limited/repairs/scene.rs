@@ -63,6 +63,14 @@ impl Scene {
         }
     }
 
+    /// One far node, behind a link on which the backlog takes several times the cache's age limit.
+    pub(super) fn draw_slow(seed: u64) -> Self {
+        let mut random = Stream::new(seed, Label::Bootstrap, 1);
+        let size = [10_000, 100_000, 1_000_000][seed as usize / 6 % 3];
+        let link = Some((ms(20), pick(&mut random, &[10_000, 15_000, 20_000])));
+        Self { far: 1, link, count: 8_000_000 / size, size, has_joins: false, ..Self::draw(seed) }
+    }
+
     pub(super) fn near_ids(&self) -> Vec<NodeId> {
         (0..self.near).map(id).collect()
     }
