@@ -16,15 +16,16 @@ use partisan_proto::{Address, Contact};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::name_servers::NameServers;
+use super::name_servers::{FALLBACK_DELAY, NameServers};
 use super::{Discover, Discovering, DiscoveryError, Found, MAX_FOUND};
 use crate::io::network::records::Records;
 use crate::io::network::resolve::resolve;
 
 /// The maximum number of concurrent lookups for the targets of one SRV name.
 const MAX_LOOKUPS: usize = 16;
-/// The timeout for the extra TTL query that follows a lookup through the system resolver.
-const TTL_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// The timeout for the extra TTL query that follows a lookup through the system resolver. It leaves time for a
+/// second server if the first is silent.
+const TTL_QUERY_TIMEOUT: Duration = FALLBACK_DELAY.saturating_add(Duration::from_millis(500));
 
 /// Discovers nodes through DNS: from the addresses of a host name, or from SRV records.
 ///
@@ -32,9 +33,10 @@ const TTL_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// you set [`Dns::resolvers`]. The name is looked up again when its records' TTL expires, but at
 /// least once per [`Dns::every`] interval.
 ///
-/// For SRV records and TTLs, all of the system's name servers are asked at once, and the first
-/// answer wins. A denial counts only if no other server answers within the resolver's timeout. But
-/// if the server that returned an SRV record does not know its target, the others get only 100 ms.
+/// For SRV records and TTLs, the system's name servers are asked in order. The next one hears the name only after
+/// a failure, a denial or a second of silence, and the first answer wins. A denial counts only if no other server
+/// answers within the resolver's timeout. But if the server that returned an SRV record does not know its target,
+/// the others get only 100 ms.
 ///
 /// End an SRV name with a dot if it exists in several search domains. Without the dot, the node tries
 /// the domains in order on each server. It also asks a server for the next domain if that server is

@@ -1,16 +1,17 @@
 //! The name servers that DNS discovery asks, and whose response counts.
 //!
 //! The system's list often has an internal server and public ones as fallbacks, which deny every
-//! internal name. Hickory asks several servers at once and accepts the first denial. Asking them in
-//! turn fails too, because hickory has one deadline for all, which a silent server uses up. So each
-//! of the system's servers gets a resolver of its own, all are asked at once, and the first answer
-//! wins.
+//! internal name, and should not hear it. Hickory asks several servers at once and accepts the first denial.
+//! It also has one deadline for all, which a silent server uses up. So each of the system's servers gets a
+//! resolver of its own. They are asked in order: the next one after a failure, a denial or [`FALLBACK_DELAY`].
+//! The queries stay open, and the first answer wins.
 //!
 //! This module also walks the search list, because an internal server may stall on a name outside
 //! its zone, and hickory would not ask it for the next one in time. An answer waits a moment for
 //! the names that come earlier in that list. The address of an SRV target also waits for the server
 //! that named the target, because a public server may have a wildcard for the domain.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -32,6 +33,8 @@ use super::hosts_file;
 const MAX_DENIAL_DELAY: Duration = Duration::from_secs(10);
 /// The shortest timeout of a query. The C library also waits this long with `options timeout:0`.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a server is silent before the next one is asked too.
+pub(super) const FALLBACK_DELAY: Duration = Duration::from_secs(1);
 /// How long a server may lag behind another's denial, where that denial is probably right.
 const GRACE: Duration = Duration::from_millis(100);
 /// How long an answer usually waits for the open queries of a better [`Rank`].
@@ -130,7 +133,7 @@ impl<R> NameServers<R> {
         names
     }
 
-    /// Sends a query to all servers, and returns the first answer. Without one, it returns the most
+    /// Sends a query to the servers in order, and returns the first answer. Without one, it returns the most
     /// informative error.
     ///
     /// Each server is asked for the next candidate once it has failed on the current one, or `GRACE`
@@ -146,24 +149,30 @@ impl<R> NameServers<R> {
             let response = query(&self.resolvers[server], names[candidate].clone());
             async move { (server, candidate, response.await) }
         };
-        let servers = 0..self.resolvers.len();
-        let mut responses: FuturesUnordered<_> =
-            servers.clone().map(|server| send(server, 0)).collect();
-        // The latest candidate of each server, and when it was sent.
-        let mut latest = vec![(0, Instant::now()); self.resolvers.len()];
+        // The server that has named an SRV target is asked for its address first.
+        let mut unasked = VecDeque::from_iter(0..self.resolvers.len());
+        unasked.make_contiguous().sort_by_key(|server| self.rank(*server, 0));
+        let mut fallback_at = Instant::now();
+        let mut responses = FuturesUnordered::new();
+        // The latest candidate of each server that was asked, and when it was sent.
+        let mut latest: Vec<Option<(usize, Instant)>> = vec![None; self.resolvers.len()];
         let mut denied_at: Vec<Option<Instant>> = vec![None; last];
         let mut errors = Vec::new();
         // The rank of each open query, and the answer with the best rank so far.
-        let mut open = Vec::from_iter(servers.map(|server| self.rank(server, 0)));
+        let mut open = Vec::new();
         let mut best: Option<(Rank, usize, T)> = None;
         let mut deadline = self.is_fallback.then(|| Instant::now() + self.denial_delay);
 
         while best.as_ref().is_none_or(|(first, ..)| open.iter().any(|other| other < first)) {
-            let skips = latest.iter().enumerate().filter_map(|(server, (candidate, sent_at))| {
-                Some(((*denied_at.get(*candidate)?)?.max(*sent_at) + GRACE, Some(server)))
+            let skips = latest.iter().enumerate().filter_map(|(server, latest)| {
+                let (candidate, sent_at) = (*latest)?;
+                Some(((*denied_at.get(candidate)?)?.max(sent_at) + GRACE, Some(server)))
             });
-            let timer = skips.chain(deadline.map(|at| (at, None))).min();
+            let fallback =
+                unasked.front().filter(|_| best.is_none()).map(|it| (fallback_at, Some(*it)));
+            let timer = skips.chain(fallback).chain(deadline.map(|at| (at, None))).min();
             let response = match timer {
+                Some((_, Some(server))) if responses.is_empty() => Err(Some(server)),
                 Some((at, lagging)) => timeout_at(at, responses.next()).await.map_err(|_| lagging),
                 None => Ok(responses.next().await),
             };
@@ -171,6 +180,13 @@ impl<R> NameServers<R> {
                 && let Some(index) = open.iter().position(|it| *it == self.rank(server, candidate))
             {
                 open.swap_remove(index);
+            }
+
+            // A denial of an earlier candidate is usual, and says nothing about the server.
+            if let Ok(Some((_, candidate, Err(error)))) = &response
+                && (*candidate == last || !is_denial(error))
+            {
+                fallback_at = Instant::now();
             }
 
             let server = match response {
@@ -193,14 +209,18 @@ impl<R> NameServers<R> {
                 Ok(Some((server, candidate, Err(error)))) => {
                     denied_at[candidate] =
                         denied_at[candidate].or_else(|| is_denial(&error).then(Instant::now));
-                    if candidate < latest[server].0 {
+                    if latest[server].is_some_and(|(latest, _)| candidate < latest) {
                         continue;
                     }
                     server
                 }
             };
-            let next = latest[server].0 + 1;
-            latest[server] = (next, Instant::now());
+            if unasked.front() == Some(&server) {
+                unasked.pop_front();
+                fallback_at = Instant::now() + FALLBACK_DELAY;
+            }
+            let next = latest[server].map_or(0, |(candidate, _)| candidate + 1);
+            latest[server] = Some((next, Instant::now()));
             open.push(self.rank(server, next));
             responses.push(send(server, next));
         }
@@ -342,12 +362,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_denial_by_the_source_does_not_wait_long_for_a_silent_server() {
-        for (source, delay) in [(None, DELAY), (Some(0), DELAY), (Some(1), GRACE)] {
+        let late = FALLBACK_DELAY + DELAY;
+        for (source, delay) in [(None, late), (Some(0), late), (Some(1), GRACE)] {
             let servers = NameServers::new(vec![SILENT, denies(ResponseCode::NXDomain)], DELAY);
             _ = source.map(|server| servers.source.set(server));
             let (result, millis) = ask(&servers).await;
             assert!(result.unwrap_err().is_nx_domain());
-            assert_eq!(millis, delay.as_millis() + 1);
+            assert!((delay.as_millis()..=delay.as_millis() + 1).contains(&millis), "{millis}");
         }
     }
 
@@ -357,10 +378,10 @@ mod tests {
         let longest = (GRACE + BETTER_ANSWER_TIMEOUT).as_millis();
         // The internal server's responses for `a.` and `a.corp.`, which of them wins, and when.
         let cases = [
-            ([SILENT, (1, Ok(()))], "a.corp.", longest + 2),
-            ([(300, Ok(())), (1, Ok(()))], "a.", 300),
-            ([(50, Ok(())), (1, Ok(()))], "a.", 50),
-            ([(3_000, Ok(())), denial()], "a.", 3_000),
+            ([SILENT, (1, Ok(()))], "a.corp.", longest + 3),
+            ([(300, Ok(())), (1, Ok(()))], "a.", 302),
+            ([(50, Ok(())), (1, Ok(()))], "a.", 52),
+            ([(3_000, Ok(())), denial()], "a.", 3_002),
         ];
         for (internal, winner, millis) in cases {
             let mut servers = NameServers::new(vec![[denial(), denial()], internal], DELAY);
@@ -386,7 +407,7 @@ mod tests {
             (denies(NXDomain), "a.corp."),
             (denies(Refused), "a.corp."),
         ] {
-            let slow_at_first = [(2_000, Ok(())), (1, Ok(()))];
+            let slow_at_first = [(3_000, Ok(())), (1, Ok(()))];
             let mut servers =
                 NameServers::new(vec![slow_at_first, [response.clone(), response]], DELAY);
             servers.search = vec!["corp".parse().unwrap()];
@@ -404,7 +425,7 @@ mod tests {
         // The response of that server, whose answer wins, and when.
         for (response, winner, millis) in [
             ((25, Ok(())), "source", 25),
-            (SILENT, "public", 2 + BETTER_ANSWER_TIMEOUT.as_millis()),
+            (SILENT, "public", (FALLBACK_DELAY + BETTER_ANSWER_TIMEOUT).as_millis()),
             (denies(ResponseCode::NXDomain), "public", 2),
         ] {
             let servers =
@@ -423,7 +444,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_short_wait_leaves_time_for_a_ttl_beside_a_silent_server() {
         let working = [denies(ResponseCode::NXDomain), (1, Ok(()))];
-        let mut servers = NameServers::new(vec![working, [SILENT; 2]], DELAY).with_short_wait();
+        let mut servers = NameServers::new(vec![[SILENT; 2], working], DELAY).with_short_wait();
         servers.search = vec!["corp".parse().unwrap()];
         let respond = async |script: &[Scripted; 2], name: Name| {
             let (millis, response) = script[usize::from(name.num_labels()) - 1].clone();
@@ -433,7 +454,36 @@ mod tests {
 
         let began = Instant::now();
         servers.ask("a".parse().unwrap(), respond).await.unwrap();
-        assert_eq!(began.elapsed().as_millis(), GRACE.as_millis() + 2);
+        assert_eq!(began.elapsed().as_millis(), (FALLBACK_DELAY + GRACE).as_millis() + 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_next_server_hears_a_name_only_after_a_failure_a_denial_or_a_delay() {
+        use ResponseCode::{NXDomain, ServFail};
+        let answer = || (900, Ok(()));
+        // The first server's responses for `a.` and `a.corp.`, and when the second one is asked.
+        for (first, asked_at) in [
+            ([answer(), answer()], None),
+            ([denies(NXDomain), answer()], None),
+            ([denies(NXDomain), denies(NXDomain)], Some(2)),
+            ([denies(ServFail), SILENT], Some(1)),
+            ([SILENT, SILENT], Some(FALLBACK_DELAY.as_millis())),
+        ] {
+            let mut servers = NameServers::new(vec![Some(first), None], DELAY);
+            servers.search = vec!["corp".parse().unwrap()];
+            let began = Instant::now();
+            let heard_at = OnceLock::new();
+            let respond = async |script: &Option<[Scripted; 2]>, name: Name| {
+                let Some(script) = script else {
+                    return Ok(_ = heard_at.set(began.elapsed().as_millis()));
+                };
+                let (millis, response) = script[usize::from(name.num_labels()) - 1].clone();
+                sleep_until(Instant::now() + Duration::from_millis(millis)).await;
+                response
+            };
+            servers.ask("a".parse().unwrap(), respond).await.unwrap();
+            assert_eq!(heard_at.get().copied(), asked_at);
+        }
     }
 
     #[tokio::test(start_paused = true)]
