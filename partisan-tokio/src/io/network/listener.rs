@@ -123,8 +123,9 @@ pub(crate) fn bind_socket(
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    if target.is_ipv6() && only_v6 {
-        SockRef::from(&socket).set_only_v6(true)?;
+    // The default differs between hosts. OpenBSD refuses to clear the option, and accepts only IPv6.
+    if target.is_ipv6() && (only_v6 || !cfg!(target_os = "openbsd")) {
+        SockRef::from(&socket).set_only_v6(only_v6)?;
     }
     // On other systems this option would let two programs share a port.
     #[cfg(unix)]

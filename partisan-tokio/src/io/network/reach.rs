@@ -18,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(crate) struct Bound {
     pub(crate) address: Address,
-    /// Whether it refuses IPv4, as a socket on `[::]` does on Windows, or beside one on `0.0.0.0`.
+    /// Whether it refuses IPv4, as a socket on `[::]` does on OpenBSD, or beside one on `0.0.0.0`.
     pub(crate) is_ipv6_only: bool,
 }
 
