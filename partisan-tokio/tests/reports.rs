@@ -138,6 +138,7 @@ async fn reports_are_logged_at_their_levels_and_counted() {
     let expected = [
         "INFO child_started m -",
         r"ERROR terminating - panicked: boom\nforged",
+        "DEBUG terminating - -",
         r"ERROR child_ended m panicked: boom\nforged",
         "INFO child_started m -",
         "WARN unexpected - -",

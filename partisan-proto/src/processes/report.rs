@@ -29,12 +29,16 @@ pub enum Severity {
 /// [`ActorContext::report`](crate::processes::ActorContext::report). The driver logs and counts it.
 ///
 /// A graceful exit ([`ExitReason::is_orderly`]) is never an error.
+///
+/// A crash report displays only the types of the state and the input, because their contents may be secret. The
+/// alternate form, `{:#}`, shows the contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Report {
     /// A behavior exits abnormally (`Generic server terminating`). There is no such report for a
     /// process that is killed, or that exits on a signal because it does not trap exits, since its
     /// code does not run again.
+    #[non_exhaustive]
     Terminating {
         /// The name of the behaviour in OTP.
         behaviour: &'static str,
@@ -42,10 +46,15 @@ pub enum Report {
         reason: ExitReason,
         /// The input that it was handling, if any.
         handling: Option<String>,
+        /// The type of that input.
+        handling_type: Option<&'static str>,
         /// Its state.
         state: String,
+        /// The type of the server.
+        state_type: &'static str,
     },
     /// An event handler panicked and was removed.
+    #[non_exhaustive]
     HandlerCrashed {
         /// The handler.
         handler: HandlerId,
@@ -53,6 +62,8 @@ pub enum Report {
         reason: ExitReason,
         /// The event or input that it was handling.
         handling: Option<String>,
+        /// The type of that event or input.
+        handling_type: Option<&'static str>,
         /// Its state.
         state: String,
     },
@@ -534,17 +545,17 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Terminating { behaviour, reason, handling, state } => {
-                write!(f, "{behaviour} ended: {reason}")?;
-                fmt_circumstances(f, handling.as_deref(), state)
+            Self::Terminating { behaviour, reason, handling, handling_type, state, state_type } => {
+                write!(f, "{behaviour} `{state_type}` ended: {reason}")?;
+                fmt_circumstances(f, handling.as_deref().zip(*handling_type), state)
             }
-            Self::HandlerCrashed { handler, reason, handling, state } => {
+            Self::HandlerCrashed { handler, reason, handling, handling_type, state } => {
                 write!(f, "the event handler `{}`", handler.kind)?;
                 if let Some(instance) = &handler.instance {
                     write!(f, " `{instance}`")?;
                 }
                 write!(f, " was removed: {reason}")?;
-                fmt_circumstances(f, handling.as_deref(), state)
+                fmt_circumstances(f, handling.as_deref().zip(*handling_type), state)
             }
 
             Self::OutputLimit { effects } => write!(
@@ -604,12 +615,18 @@ impl fmt::Display for Report {
     }
 }
 
-/// Formats the end of a crash report.
-fn fmt_circumstances(f: &mut fmt::Formatter<'_>, input: Option<&str>, state: &str) -> fmt::Result {
-    if let Some(input) = input {
-        write!(f, ", while it handled {input}")?;
+/// Formats the end of a crash report. `input` has the contents and the type.
+fn fmt_circumstances(
+    f: &mut fmt::Formatter<'_>,
+    input: Option<(&str, &str)>,
+    state: &str,
+) -> fmt::Result {
+    match input {
+        Some((contents, _)) if f.alternate() => write!(f, ", while it handled {contents}")?,
+        Some((_, name)) => write!(f, ", while it handled a `{name}`")?,
+        None => {}
     }
-    write!(f, "; its state was {state}")
+    if f.alternate() { write!(f, "; its state was {state}") } else { Ok(()) }
 }
 
 fn fmt_directory_behind(f: &mut fmt::Formatter<'_>, node: &str, others: usize) -> fmt::Result {
@@ -656,7 +673,6 @@ impl Write for TruncatingWriter {
 mod tests {
     use super::*;
     use crate::types::{Incarnation, NodeId, Serial};
-    use alloc::string::ToString;
     use alloc::vec::Vec;
 
     #[test]
@@ -691,12 +707,16 @@ mod tests {
             handler,
             reason: ExitReason::panicked("oh"),
             handling: Some("7".into()),
+            handling_type: Some("u8"),
             state: "Count(3)".into(),
         };
 
+        let text =
+            "the event handler `count` `first` was removed: panicked: oh, while it handled a `u8`";
+        assert_eq!(format!("{report}"), text);
         let text = "the event handler `count` `first` was removed: panicked: oh, while it handled 7; \
                     its state was Count(3)";
-        assert_eq!(report.to_string(), text);
+        assert_eq!(format!("{report:#}"), text);
         assert_eq!((report.name(), report.about()), ("handler_crashed", Some("count")));
         assert_eq!(format!("{:?}", report.reason()), "Some(panicked: oh)");
     }

@@ -164,6 +164,11 @@ impl Machine {
         self.0.is_none()
     }
 
+    /// Whether no stranger reaches the machine's addresses or reads its log, as in a simulation.
+    pub(crate) const fn is_isolated(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Whether a node may start threads. They would make a simulation nondeterministic.
     pub(crate) const fn can_spawn_threads(&self) -> bool {
         self.0.is_none()

@@ -25,7 +25,7 @@ pub type Flow = ControlFlow<ExitReason>;
 pub type Beginning = ControlFlow<ExitReason, Option<Started>>;
 
 pub(super) type CallOf<E> = <<E as Engine>::Protocol as Protocol>::Call;
-type CastOf<E> = <<E as Engine>::Protocol as Protocol>::Cast;
+pub(super) type CastOf<E> = <<E as Engine>::Protocol as Protocol>::Cast;
 
 /// An input that is neither a call nor a cast.
 #[derive(Clone, Debug, PartialEq, Eq)]

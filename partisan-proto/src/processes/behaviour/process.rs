@@ -19,12 +19,13 @@ use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::any::type_name;
 use core::ops::ControlFlow;
 use core::task::Context;
 
 use serde::Serialize;
 
-use super::engine::{Beginning, CallOf, Engine, Flow, Info};
+use super::engine::{Beginning, CallOf, CastOf, Engine, Flow, Info};
 use super::envelope::{self, RequestKind};
 use super::incompatible;
 use super::report::{Report, cut, shown};
@@ -283,17 +284,20 @@ impl<E: Engine> Behaviour<E> {
         if reason.is_orderly() || core::mem::replace(&mut self.reported, true) {
             return;
         }
-        let handling = self.handling.take().map(|input| self.describe_input(&input));
+        let (handling, handling_type) =
+            self.handling.take().map(|input| self.describe_input(&input)).unzip();
         cx.report(Report::Terminating {
             behaviour: E::KIND,
             reason: reason.clone(),
             handling,
+            handling_type,
             state: shown(&self.engine),
+            state_type: type_name::<E::Protocol>(),
         });
     }
 
-    /// Describes an input for a report.
-    fn describe_input(&self, input: &Input) -> String {
+    /// Describes an input for a report, by its contents and its type.
+    fn describe_input(&self, input: &Input) -> (String, &'static str) {
         let typed = match input {
             Input::Request { payload, .. } => match envelope::request_kind(payload) {
                 RequestKind::Call(call) => {
@@ -308,7 +312,13 @@ impl<E: Engine> Behaviour<E> {
             }
             Input::Signal(_) => None,
         };
-        typed.map_or_else(|| shown(input), |text| cut(&text))
+        match (typed, input) {
+            (Some(text), Input::Request { .. }) => (cut(&text), type_name::<CallOf<E>>()),
+            (Some(text), _) => (cut(&text), type_name::<CastOf<E>>()),
+            (None, Input::Request { .. }) => (shown(input), "Request"),
+            (None, Input::Message { .. }) => (shown(input), "Message"),
+            (None, Input::Signal(_)) => (shown(input), "Signal"),
+        }
     }
 
     /// Continues after a pending handler was resumed.
@@ -382,7 +392,7 @@ impl<E: Engine> Behaviour<E> {
                 // The call did not decode, so it does not count as handled.
                 self.statistics.calls -= 1;
                 let (reason, refusal) = incompatible::explain::<CallOf<E>>(call);
-                let server = core::any::type_name::<E::Protocol>();
+                let server = type_name::<E::Protocol>();
                 cx.report(Report::IncompatibleCall { server, reason });
                 self.refuse(cx, reply_to, refusal);
             }
@@ -619,7 +629,7 @@ impl<E: Engine> Actor for Behaviour<E> {
     }
 
     fn label(&self) -> Cow<'static, str> {
-        core::any::type_name::<E::Protocol>().into()
+        type_name::<E::Protocol>().into()
     }
 
     #[inline]

@@ -224,13 +224,15 @@ impl<B: Bus> EventEngine<B> {
     fn report_crash(&self, cx: &mut ActorContext<'_>, place: Place, reason: &ExitReason) {
         let Some(installed) = self.handlers.get(place) else { return };
         let handling = self.round.as_ref().map(|round| match &round.notification {
-            Notification::Event(event) => shown(event),
-            Notification::Info(info) => shown(info),
+            Notification::Event(event) => (shown(event), core::any::type_name::<B::Event>()),
+            Notification::Info(info) => (shown(info), "Info"),
         });
+        let (handling, handling_type) = handling.unzip();
         cx.report(Report::HandlerCrashed {
             handler: installed.id.clone(),
             reason: reason.clone(),
             handling,
+            handling_type,
             state: shown(&installed.handler),
         });
     }

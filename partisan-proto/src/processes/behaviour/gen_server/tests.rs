@@ -562,13 +562,20 @@ fn an_abnormal_exit_is_reported_with_the_input_being_handled() {
     solo.run();
 
     let reports = reports(&mut solo);
-    let [report @ Report::Terminating { behaviour, reason, handling, state }] = &reports[..] else {
+    let [report @ Report::Terminating { behaviour, reason, handling, state, .. }] = &reports[..]
+    else {
         panic!("{reports:?}")
     };
     assert_eq!((report.severity(), *behaviour), (Severity::Error, "gen_server"));
     assert_eq!(reason, &why("x"));
     assert_eq!(handling.as_deref(), Some("(\"a\", Stop(x))"));
     assert!(state.contains("call a"), "{state}");
+
+    let text = alloc::format!("{report}");
+    assert!(
+        text.contains("Script`") && text.contains("Do)`") && !text.contains("call a"),
+        "{text}"
+    );
 }
 
 #[test]
