@@ -9,6 +9,7 @@ x-node: &node
     PARTISAN_DISCOVER: dns:store:9000
     PARTISAN_HTTP: 0.0.0.0:9464
     PARTISAN_HTTP_HOSTS: store  # besides the node's own name
+    PARTISAN_HTTP_PUBLIC_PAGE: "true"  # a published port does not count as loopback
     PARTISAN_REQUIRE_SECRET: "true"
     PARTISAN_SECRET: ${PARTISAN_SECRET:?set it to the output of "partisan secret"}
     PARTISAN_STATE_DIR: /var/lib/partisan

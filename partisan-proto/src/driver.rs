@@ -96,7 +96,7 @@
 //!
 //! - The core's events contain no payload, secret, seed or key, and escape control characters in a
 //!   peer's text. Other targets can contain your data: the spans of `partisan::calls` add the key
-//!   to a handler's events, a crash report quotes the message, and the command prints what it
+//!   to a handler's events, a crash report quotes the message at `debug`, and the command prints what it
 //!   receives.
 //! - Each event has the field `node`, which the text format omits. A `peer` appears by its
 //!   identifier if this node has not met it.
@@ -120,6 +120,8 @@
 //! | `services` | shards that move, lost leases, and nodes that groups suspect |
 //! | `driver` | everything outside the core; the targets do not begin with `partisan_proto` |
 
+#[doc(hidden)]
+pub use crate::config::security;
 #[cfg(feature = "tls")]
 #[doc(inline)]
 pub use crate::connections::for_drivers::tls;

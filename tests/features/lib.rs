@@ -9,4 +9,4 @@
 
 mod machine;
 
-pub use machine::{raise_open_file_limit, skip_test, socket_dir};
+pub use machine::{raise_open_file_limit, skip_test, socket_dir, write_private};

@@ -54,3 +54,14 @@ pub fn socket_dir() -> TempDir {
     let parent = if is_too_long { "/tmp".into() } else { env::temp_dir() };
     TempDir::new_in(parent).expect("a temporary directory")
 }
+
+/// Replaces a file atomically with one that only its owner can access, as a node expects of secrets and keys.
+///
+/// # Panics
+/// If the file cannot be written.
+pub fn write_private(path: impl AsRef<std::path::Path>, content: impl AsRef<[u8]>) {
+    let path = path.as_ref();
+    let file = tempfile::NamedTempFile::new_in(path.parent().unwrap()).unwrap();
+    std::fs::write(&file, content).unwrap();
+    file.persist(path).unwrap();
+}

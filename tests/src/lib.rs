@@ -59,6 +59,9 @@ pub type Answered = Result<Answer, CommandError>;
 ///
 /// For a dead node, the methods return its last state or nothing.
 pub trait Cluster: Sized {
+    /// Whether nodes with a secret use TLS.
+    const ENCRYPTS: bool = false;
+
     /// Starts another node, not joined to any cluster. Returns its number.
     fn add(&mut self, config: Config) -> usize;
 

@@ -336,6 +336,8 @@ impl Tcp {
 }
 
 impl Cluster for Tcp {
+    const ENCRYPTS: bool = true;
+
     fn add(&mut self, config: Config) -> usize {
         let name = format!("n{}@127.0.0.1", self.nodes.len());
         self.add_named(&name, with_short_intervals(config))

@@ -8,6 +8,7 @@ x-node: &node
   command: [sh, -c, 'PARTISAN_NAME="$$(hostname)" exec auction']
   environment:
     PARTISAN_SECRET: ${PARTISAN_SECRET:?set it to the output of "partisan secret"}
+    PARTISAN_HTTP_PUBLIC_PAGE: "true"  # for the other containers
     OTEL_SERVICE_NAME: auction
     OTEL_EXPORTER_OTLP_ENDPOINT:  # passed on if it is set
   volumes: ["data:/var/lib/auction"]

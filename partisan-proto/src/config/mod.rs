@@ -18,6 +18,8 @@ mod partitions;
 mod process;
 mod relay;
 mod scamp;
+#[doc(hidden)]
+pub mod security;
 
 #[doc(no_inline)]
 pub use crate::types::{ChannelOptions, Channels, Compression, MAX_CHANNELS, MAX_PARALLELISM};
@@ -112,9 +114,15 @@ impl Config {
     /// # Errors
     /// The first [`ConfigError`]. Its text names the setting and says how to correct it.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let mut secrets = self.secret.iter().chain(&self.previous_secret);
-        if secrets.any(|secret| secret.0.len() < Secret::SHORTEST) {
-            return Err(ConfigError::SecretTooShort { least: Secret::SHORTEST });
+        for (key, secret) in [("secret", &self.secret), ("previous_secret", &self.previous_secret)]
+        {
+            let Some(Secret(text)) = secret else { continue };
+            if security::is_known(text) {
+                return Err(ConfigError::KnownSecret { key });
+            }
+            if text.len() < Secret::SHORTEST {
+                return Err(ConfigError::SecretTooShort { least: Secret::SHORTEST });
+            }
         }
         if self.previous_secret.is_some() && self.secret.is_none() {
             return Err(ConfigError::NoPresentSecret);

@@ -15,13 +15,13 @@
 use alloc::vec::Vec;
 
 use hmac::{Hmac, KeyInit, Mac};
-use sha2::Sha256;
+use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use crate::config::{Config, Encryption, StretchedKey};
 use crate::interface::TlsBinding;
 use crate::types::Refusal;
-use crate::wire::{FEATURE_TLS, Hello, Proof, Refuse, Role};
+use crate::wire::{FEATURE_SECRET_PROOFS, FEATURE_TLS, Hello, Proof, Refuse, Role, SecretProofs};
 
 /// A node has at most two secrets: the current one and the previous one.
 const MAX_SECRETS: u8 = Encryption::MAX_KEYS as u8;
@@ -36,6 +36,20 @@ pub(super) struct AuthState {
     pub(super) secret: u8,
     /// The peer's proof of its previous secret, if it has one.
     pub(super) previous: Option<Proof>,
+}
+
+/// Which secrets the peer has proved on a connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Voucher {
+    /// A hash of both hellos and the channel binding, which ties later proofs to this connection.
+    context: [u8; 32],
+    peer_role: Role,
+    is_encrypted: bool,
+    /// The peer's last proofs. Until it sends any, this has one for the secret of the handshake.
+    pub(super) proofs: SecretProofs,
+    /// Whether the peer exchanges proofs after the handshake, and whether it has those of the present secrets.
+    pub(super) is_renewable: bool,
+    pub(super) has_proved: bool,
 }
 
 /// Makes and checks the proofs of one connection.
@@ -111,6 +125,25 @@ impl Prover<'_> {
         (0..MAX_SECRETS).find(is_shared).ok_or(Refusal::Secret)
     }
 
+    /// The voucher for a peer whose proof has passed the check. `None` without a secret.
+    pub(super) fn voucher(&self, theirs: &Hello, ours: &Hello) -> Option<Voucher> {
+        let key = self.key(self.auth.secret)?;
+        let mut transcript = Vec::with_capacity(512);
+        let hellos = if theirs.role == Role::Connector { [theirs, ours] } else { [ours, theirs] };
+        hellos.iter().for_each(|hello| hello.encode(&mut transcript));
+        transcript.extend(self.auth.binding.iter().flat_map(|TlsBinding(binding)| binding));
+
+        let context = Sha256::digest(&transcript).into();
+        Some(Voucher {
+            context,
+            peer_role: theirs.role,
+            is_encrypted: self.auth.binding.is_some(),
+            proofs: SecretProofs([later_proof(key, theirs.role, &context), None]),
+            is_renewable: theirs.features & FEATURE_SECRET_PROOFS != 0,
+            has_proved: false,
+        })
+    }
+
     /// The proof of a refusal. `refused` is the hello of the refused node.
     pub(super) fn refusal_proof(&self, refusal: Refusal, refused: &Hello) -> Option<Proof> {
         let number = self.auth.secret;
@@ -160,11 +193,42 @@ impl Prover<'_> {
         if let Some(TlsBinding(binding)) = self.auth.binding {
             transcript.extend_from_slice(&binding);
         }
-        // HMAC accepts keys of any length.
-        let mut mac = Hmac::<Sha256>::new_from_slice(key).ok()?;
-        mac.update(&transcript);
-        Some(mac.finalize().into_bytes().into())
+        hmac(key, &transcript)
     }
+}
+
+impl Voucher {
+    /// This node's proofs for the peer.
+    pub(super) fn prove(&self, keys: &Prover<'_>) -> SecretProofs {
+        let role = if self.peer_role == Role::Connector { Role::Acceptor } else { Role::Connector };
+        SecretProofs(self.proofs_of(role, keys))
+    }
+
+    /// Whether the peer has proved one of this node's secrets, if it has any.
+    pub(super) fn is_valid(&self, keys: &Prover<'_>) -> bool {
+        let is_given =
+            |expected: &Proof| self.proofs.0.iter().flatten().any(|it| expected.ct_eq(it).into());
+        keys.config.secret.is_none()
+            || self.proofs_of(self.peer_role, keys).iter().flatten().any(is_given)
+    }
+
+    fn proofs_of(&self, role: Role, keys: &Prover<'_>) -> [Option<Proof>; 2] {
+        let key =
+            |number| if self.is_encrypted { keys.stretched(number) } else { keys.plain(number) };
+        [0, 1].map(|number| later_proof(key(number)?, role, &self.context))
+    }
+}
+
+/// A proof on an open connection. Its first byte differs from those of the handshake's proofs.
+fn later_proof(key: &[u8], role: Role, context: &[u8; 32]) -> Option<Proof> {
+    hmac(key, &[&[3, u8::from(role == Role::Acceptor)], &context[..]].concat())
+}
+
+fn hmac(key: &[u8], transcript: &[u8]) -> Option<Proof> {
+    // HMAC accepts keys of any length.
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).ok()?;
+    mac.update(transcript);
+    Some(mac.finalize().into_bytes().into())
 }
 
 #[cfg(test)]

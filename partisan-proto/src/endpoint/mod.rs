@@ -184,6 +184,7 @@ use self::requests::Requests;
 use self::store::Store;
 use self::tls::Encryptor;
 use self::turn::Turns;
+use crate::config::security::check_closed;
 use crate::config::{Encryption, Secret};
 use crate::interface::{
     Action, Answer, Command, Contact, Event, Notification, Outbox, QuestionId, Response,
@@ -296,9 +297,15 @@ impl Endpoint {
         let EndpointOptions { config, encryption, mut stored, limits, mut entropy, .. } = options;
         limits.validate()?;
 
-        let encrypts = config.secret.is_some() && encryption != EncryptionMode::Off;
+        let has_secret = config.secret.is_some();
+        if !options.is_simulated {
+            check_closed(&options.addresses, has_secret, options.insecure)?;
+        }
+        let requires_encryption = encryption == EncryptionMode::Required
+            || (encryption == EncryptionMode::Auto && has_secret && !options.is_simulated);
+        let encrypts = has_secret && encryption != EncryptionMode::Off;
         let encryptor = if encrypts { Encryptor::new()? } else { None };
-        if encryptor.is_none() && encryption == EncryptionMode::Required {
+        if encryptor.is_none() && requires_encryption {
             return Err(StartError::CannotEncrypt);
         }
 
@@ -349,7 +356,7 @@ impl Endpoint {
             next_reads: OrderedSet::new(),
             read_buffer: vec![0; limits.read_chunk],
             encryptor,
-            requires_encryption: encryption == EncryptionMode::Required,
+            requires_encryption,
             interposition: Interposition::default(),
             lease_server: None,
             keyed_limits: SharedLimits::default(),
@@ -481,11 +488,11 @@ impl Endpoint {
         self.readiness.concerns(&self.node)
     }
 
-    /// Rotates the shared secret for new connections. The `previous` secret is also accepted. With
+    /// Rotates the shared secret, as [`Node::change_secrets`] describes. The `previous` secret is also accepted. With
     /// the `tls` feature, this blocks for a fraction of a second to derive the keys.
     ///
     /// # Errors
-    /// A secret is too short, or the node was started without one. The old secrets stay in use.
+    /// A secret is too short or a placeholder, or the node was started without one. The old secrets stay in use.
     pub fn change_secret(
         &mut self,
         secret: Secret,
@@ -494,6 +501,8 @@ impl Endpoint {
         self.node.config().secret.as_ref().ok_or(SecretError::NoSecret)?;
         self.node.change_secrets(Some(secret), previous)?;
         self.use_secrets();
+        self.feedback.push_back(Event::Wake);
+        self.run_to_completion();
         Ok(())
     }
 

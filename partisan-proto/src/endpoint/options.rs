@@ -32,6 +32,9 @@ pub struct EndpointOptions {
     pub config: Config,
     /// Whether a node with a secret encrypts.
     pub encryption: EncryptionMode,
+    /// Lets a node without a secret have `addresses` beyond loopback. Anybody who reaches them can then join the
+    /// cluster and control its nodes. It is an error beside a secret. Default `false`.
+    pub insecure: bool,
     /// The state from the last [`Io::Store`](super::Io::Store), decoded by [`Snapshot::decode`].
     pub stored: Option<Snapshot>,
     /// The limits of mailboxes and functions.
@@ -43,6 +46,8 @@ pub struct EndpointOptions {
     /// [waiting](crate::processes::Actor::is_waiting) actor. Without one, handlers may await only
     /// the futures of their context.
     pub waker: Option<Waker>,
+    /// Whether it runs in a [`Network`](super::Network), which nobody else reaches.
+    pub(super) is_simulated: bool,
     pub(super) clocks: Option<DriverClocks>,
     pub(super) since_1970: Duration,
     pub(super) entropy: Entropy,
@@ -66,10 +71,12 @@ impl EndpointOptions {
             tags: Vec::new(),
             config: Config::default(),
             encryption: EncryptionMode::default(),
+            insecure: false,
             stored: None,
             host: HostOptions::default(),
             limits: Limits::default(),
             waker: None,
+            is_simulated: false,
             clocks: None,
             since_1970,
             entropy: Entropy(Box::new(entropy)),
@@ -93,14 +100,17 @@ impl EndpointOptions {
 
 /// Whether an endpoint encrypts. Encryption needs a shared secret and the `tls` feature.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum EncryptionMode {
     /// The endpoint refuses peers that do not encrypt. It does not start if it cannot encrypt.
     Required,
     /// The endpoint encrypts a connection if both sides support it.
-    #[default]
     Preferred,
     /// The endpoint does not encrypt.
     Off,
+    /// `Required` if the endpoint has a secret, and otherwise `Off`.
+    #[default]
+    Auto,
 }
 
 /// The limits of the queues and deadlines of an endpoint.
@@ -167,9 +177,10 @@ pub enum StartError {
     /// The addresses or the tags are not valid.
     #[error(transparent)]
     Spec(#[from] SpecError),
-    /// The mode is [`EncryptionMode::Required`], but the secret or the `tls` feature is missing.
+    /// Encryption is required, as it is by default with a secret, but the secret or the `tls` feature is missing.
     #[error(
-        "encryption is required; set a secret, and build partisan-proto with the feature `tls`"
+        "encryption is required; set a secret and build partisan-proto with the feature `tls`, or choose \
+         plaintext with `EncryptionMode::Off`"
     )]
     CannotEncrypt,
     /// Generating the TLS key failed for this reason.

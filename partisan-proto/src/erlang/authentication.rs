@@ -69,6 +69,12 @@ impl Authentication {
         self
     }
 
+    /// Whether each peer must prove a key.
+    #[must_use]
+    pub const fn is_required(&self) -> bool {
+        !self.allows_anonymous
+    }
+
     /// The methods that a node with these settings accepts, the strongest first.
     pub(super) fn methods(settings: Option<&Self>) -> Vec<String> {
         let anonymous = settings.is_none_or(|it| it.allows_anonymous).then_some(ANONYMOUS);

@@ -79,6 +79,8 @@ pub enum Timer {
     WantSessions,
     /// Stop waiting for the sessions and lanes that have not opened in time.
     EndWait,
+    /// Prove new secrets on the open connections, or close those for which no secret vouches.
+    Secrets,
 }
 
 /// The timers for broadcasts.

@@ -180,11 +180,15 @@ impl Node {
         self.optional.grace = grace;
     }
 
-    /// Replaces the shared secrets for new connections. Existing connections stay open. A driver
-    /// that uses TLS must also call [`Node::encrypt`] with the keys of these secrets.
+    /// Replaces the shared secrets. A driver that uses TLS must also call [`Node::encrypt`] with their keys. It
+    /// should then pass [`Event::Wake`].
+    ///
+    /// New connections use the new secrets. An open one is closed after `connections.handshake_timeout`, unless
+    /// the peer has proved one of them by then, which it does as soon as it has that secret too. A node of 0.1.12
+    /// proves a secret only in a handshake, so it reconnects when the old one is withdrawn.
     ///
     /// # Errors
-    /// [`ConfigError`] if a secret is too short. The node is then unchanged.
+    /// [`ConfigError`] if a secret is too short, or a placeholder. The node is then unchanged.
     pub fn change_secrets(
         &mut self,
         secret: Option<Secret>,
@@ -193,6 +197,8 @@ impl Node {
         let config = Config { secret, previous_secret, ..Config::clone(&self.config) };
         config.validate()?;
         self.config = Arc::new(config);
+        self.connections.on_secrets_changed();
+        self.timers.set(Timer::Secrets, self.now);
         Ok(())
     }
 

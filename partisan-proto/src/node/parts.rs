@@ -526,7 +526,8 @@ impl Parts<'_> {
             | Timer::Dial(..)
             | Timer::DialContact(_)
             | Timer::EndGoodbye(_)
-            | Timer::EndWait => {
+            | Timer::EndWait
+            | Timer::Secrets => {
                 self.transport.connections.on_timer(cx, timer);
             }
             Timer::Gossip

@@ -239,6 +239,28 @@ pub enum ConfigError {
     /// The stored membership cannot be used.
     #[error("the stored membership cannot be used: {0}")]
     Snapshot(#[from] SnapshotError),
+    /// A secret is an unexpanded reference, or the example of a settings template.
+    #[error(
+        "{key} is a placeholder or an example, which anybody can guess; give all nodes the output of `partisan secret`"
+    )]
+    KnownSecret {
+        /// The setting.
+        key: &'static str,
+    },
+    /// Other machines can reach the node, and its peers need not authenticate.
+    #[error(
+        "anybody who reaches {address} could join this cluster and control its nodes; give all nodes the \
+         output of `partisan secret`, or set `insecure` if only trusted programs reach that address"
+    )]
+    Open {
+        /// An address beyond loopback, at which the node listens or which it advertises.
+        address: Address,
+    },
+    /// The opt-out is set although the node authenticates its peers.
+    #[error(
+        "`insecure` is set beside a secret or a CA; remove it, so that the node cannot start without them"
+    )]
+    InsecureBesideSecret,
 }
 
 /// Why a stored membership cannot be used.
@@ -375,8 +397,8 @@ pub enum Refusal {
     Other(u16),
     /// One of the nodes requires encryption, and the other one does not offer it.
     #[error(
-        "one node requires encryption and the other offers none; turn it on there, or set \
-         `tls.encryption` to \"preferred\" until all nodes encrypt"
+        "one node requires encryption and the other offers none; give both the same secret or CA, and \
+         check that neither has `tls.encryption` set to \"off\""
     )]
     Unencrypted,
 }

@@ -71,6 +71,7 @@ mod progress;
 mod refuse;
 mod relay;
 mod scamp;
+mod secrets;
 mod star;
 #[cfg(test)]
 pub(crate) mod strategies;
@@ -148,6 +149,7 @@ pub use relay::{
     RelayedFrame,
 };
 pub use scamp::{Introduction, ScampMessage};
+pub(crate) use secrets::{FEATURE_SECRET_PROOFS, SecretProofs};
 pub use star::{StarMessage, StarPiece};
 pub use tls::{MAX_CERTIFICATE, MAX_CHAIN, MAX_SIGNATURE, RenewedCertificate, tls_protocol};
 

@@ -1,5 +1,6 @@
 //! Leases: distributed locks that expire.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ use partisan_proto::processes::leases::{
     FENCE_STORE, LEASE_SERVER, LeaseOptions, LeaseServer, MAX_LEASES,
 };
 use partisan_proto::types::NameError;
-use partisan_proto::{NodeId, ProcessId, ProcessName};
+use partisan_proto::{Address, NodeId, ProcessId, ProcessName};
 use thiserror::Error;
 
 use super::behaviour::ServerStartError;
@@ -87,6 +88,21 @@ pub enum LeaseError {
     /// The operating system refused a thread, in which a voter reads its stored fencing token.
     #[error(transparent)]
     NoThread(NoThread),
+    /// The file with a voter's fencing token exists, but cannot be read.
+    #[error("the fencing token in {} cannot be read: {error}; check the file's owner and permissions", path.display())]
+    #[non_exhaustive]
+    FenceUnreadable {
+        /// The file.
+        path: PathBuf,
+        /// The error of the operating system.
+        error: String,
+    },
+    /// A voter that other machines can reach has no state directory.
+    #[error(
+        "this voter has no `state_dir`, so a fencing token could fall if all voters restart with their clocks \
+         set back; set `state_dir`, or `driver.trust_clocks` if no clock is ever set back"
+    )]
+    NoStateDir,
 }
 
 /// # Leases
@@ -146,7 +162,7 @@ impl Node {
     /// then works as usual.
     ///
     /// # Errors
-    /// [`LeaseError::Start`]; [`LeaseError::NoThread`]; [`LeaseError::OtherOptions`] if the node
+    /// [`LeaseError`] `Start`, `NoThread`, `NoStateDir` or `FenceUnreadable`; `OtherOptions` if the node
     /// already uses other options.
     pub async fn leases(&self, options: LeaseOptions) -> Result<Leases, LeaseError> {
         self.start_leases_boxed(options).await
@@ -176,14 +192,25 @@ impl Node {
     /// Creates a lease server. A voter persists its fencing token in the state directory, if any.
     async fn lease_server(&self, options: &LeaseOptions) -> Result<LeaseServer, LeaseError> {
         let server = LeaseServer::new(options.clone());
-        let is_voter = options.is_voter(self.id());
-        let Some(directory) = self.driver.state_dir.as_ref().filter(|_| is_voter) else {
+        if !options.is_voter(self.id()) {
             return Ok(server);
+        }
+        let Some(directory) = &self.driver.state_dir else {
+            let is_local =
+                self.driver.bound.iter().chain(self.spec().addresses()).all(Address::is_loopback);
+            let is_exempt =
+                is_local || self.driver.limits.trust_clocks || self.driver.machine.is_isolated();
+            return is_exempt.then_some(server).ok_or(LeaseError::NoStateDir);
         };
         let worker = self.driver.fence_worker.clone();
         let claim = std::sync::Weak::clone(&self.driver.claim);
         let file = FenceFile::new(self.disk(), worker, claim, directory, self.id());
-        let stored = file.load().await.map_err(LeaseError::NoThread)?;
+        let stored = file.load().await.map_err(|error| match error.downcast() {
+            Ok(no_thread) => LeaseError::NoThread(no_thread),
+            Err(error) => {
+                LeaseError::FenceUnreadable { path: file.path().into(), error: error.to_string() }
+            }
+        })?;
         let store = move |number: u64| file.clone().raise(number).map_err(|it| it.to_string());
         let name = ProcessName::new(FENCE_STORE)?;
         self.driver.functions.add_reserved(name.clone(), typed(store));

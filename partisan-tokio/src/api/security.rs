@@ -4,7 +4,6 @@ use partisan_proto::NodeId;
 use partisan_proto::config::Secret;
 
 use super::Node;
-use crate::config::secret::SecretVariables;
 use crate::driver::event_loop::LoopRequest;
 use crate::io::tls::CertificateStatus;
 use crate::io::tls::secret::NewSecrets;
@@ -12,13 +11,14 @@ use crate::types::error::NodeError;
 
 /// # Security
 impl Node {
-    /// Rotates the shared secret while the node runs. New connections use the new secret, and open
-    /// connections are unaffected. The `previous` secret is still accepted.
+    /// Rotates the shared secret while the node runs. The `previous` secret is still accepted.
     ///
-    /// To rotate a cluster's secret, first give each node the new secret with the old one as
+    /// To rotate a cluster's secret, first give each node the new secret with the old one as `previous`, and then
+    /// the new one alone. The nodes prove it on their open connections, which stay open. A connection on which the
+    /// peer has proved neither secret is closed after `connections.handshake_timeout`.
     ///
     /// # Errors
-    /// [`NodeError::Config`] for a secret that is too short; [`NodeError::NoSecret`];
+    /// [`NodeError::Config`] for a secret that is too short or a placeholder; [`NodeError::NoSecret`];
     /// [`NodeError::NoThread`]; [`NodeError::Stopped`].
     pub async fn change_secret(
         &self,
@@ -28,15 +28,9 @@ impl Node {
         if self.config().secret.is_none() {
             return Err(NodeError::NoSecret);
         }
-        // A problem that this check finds is only logged and reported. The rotation proceeds.
-        let error = SecretVariables::default().check(Some(&secret), previous.as_ref());
         let secrets = NewSecrets::new(secret, previous, self.config().cluster.clone()).await;
         let secrets = secrets.map_err(NodeError::NoThread)?.ok_or(NodeError::Stopped)?;
         self.query_loop(|reply| LoopRequest::Secrets(secrets, reply)).await??;
-        if let Some(error) = &error {
-            tracing::error!("{error}");
-        }
-        *self.driver.overviews.secret_error.lock() = error;
         Ok(())
     }
 

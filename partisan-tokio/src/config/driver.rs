@@ -98,23 +98,24 @@ pub struct DriverConfig {
     /// and the kernel's maximum, which is about 9 hours on Linux. Default 30 s.
     #[serde(with = "duration_text")]
     pub tcp_timeout: Duration,
+    /// Lets the node start although every user of the machine can write its secret file or its key file, or can
+    /// read one that is not on a read-only mount. Only Unix checks that. Default `false`.
+    pub allow_open_secret_files: bool,
+    /// Lets a lease voter beyond loopback run without a `state_dir`. Its fencing tokens can then fall if all voters
+    /// restart with their clocks set back. Default `false`.
+    pub trust_clocks: bool,
     /// Encryption and certificates. In a settings file, this is the top-level `[tls]` table.
     #[serde(skip)]
     pub tls: TlsConfig,
-    /// Whether the node refuses to start if it has neither a secret nor a certificate authority, or
-    /// if its secret is a placeholder such as `${PARTISAN_SECRET}`. In a settings file, this is the
-    /// top-level key `require_secret`. Default `false`.
-    ///
-    /// | Mistake | With `require_secret` | Without it |
-    /// |---|---|---|
-    /// | No secret, and no certificate authority in use | The node does not start. | The node warns, unless it listens only on loopback. |
-    /// | The same, because `PARTISAN_SECRET` or `PARTISAN_SECRET_FILE` is empty | The node does not start. | The node logs an error, and runs without a secret. |
-    /// | The secret or the previous secret is a placeholder, such as `${PARTISAN_SECRET}`, `$(partisan secret)` or `{{ .Values.secret }}` | The node does not start. | The node logs an error, and uses that text as the secret. |
-    /// | The secret file is missing or empty. Only `previous_secret_file` may be empty. | The node does not start. | The node does not start. |
-    ///
-    /// These errors also appear on the live page and in `partisan ctl overview`.
+    /// Whether the node refuses to start without a secret or a certificate authority, even on loopback or with
+    /// `insecure`. In a settings file, this is the top-level key `require_secret`. Default `false`.
     #[serde(skip)]
     pub require_secret: bool,
+    /// Lets a node with neither a secret nor a certificate authority listen or advertise beyond loopback. Anybody
+    /// who reaches it can then join the cluster and control its nodes. It is an error beside a secret or an
+    /// authority. In a settings file, this is the top-level key `insecure`. Default `false`.
+    #[serde(skip)]
+    pub insecure: bool,
     /// Peer discovery. In a settings file, this is the top-level `[discovery]` table.
     #[serde(skip)]
     pub discovery: DiscoveryConfig,
@@ -147,9 +148,12 @@ impl Default for DriverConfig {
             read_chunk: 64 << 10,
             event_queue: 1024,
             tcp_timeout: Duration::from_secs(30),
+            allow_open_secret_files: false,
+            trust_clocks: false,
             tls: TlsConfig::default(),
             discovery: DiscoveryConfig::default(),
             require_secret: false,
+            insecure: false,
             network: None,
             unapplied: Unapplied::default(),
         }

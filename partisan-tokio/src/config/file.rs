@@ -50,6 +50,8 @@ pub struct SettingsFile {
     pub http: Option<Address>,
     /// The host names that the HTTP server accepts, besides `localhost` and IP addresses.
     pub http_hosts: Vec<String>,
+    /// Whether clients beyond loopback get the live page, and not only the probes and the metrics.
+    pub http_public_page: bool,
     /// The voters and the lease duration: the `[leases]` table.
     pub leases: Option<LeaseOptions>,
     /// How long the application's work may continue after a shutdown is requested.
@@ -82,8 +84,12 @@ pub(super) struct Keys {
     http: Option<Address>,
     #[serde(default)]
     http_hosts: Vec<String>,
+    #[serde(default)]
+    http_public_page: bool,
     secret_file: Option<PathBuf>,
     previous_secret_file: Option<PathBuf>,
+    #[serde(default)]
+    insecure: bool,
     #[serde(default)]
     require_secret: bool,
     #[serde(default, deserialize_with = "optional_duration")]
@@ -112,6 +118,7 @@ impl Keys {
         driver.unapplied =
             Unapplied { keys, variables: unknown_variables.clone(), ..Unapplied::default() };
         driver.require_secret = self.require_secret;
+        driver.insecure = self.insecure;
         let leases = self.leases.map(|keys| keys.into_options(&name)).transpose()?;
         driver.tls = self.tls.with_full_paths()?;
         driver.discovery = self.discovery.with_full_path()?;
@@ -139,6 +146,7 @@ impl Keys {
             control,
             http: self.http,
             http_hosts: self.http_hosts,
+            http_public_page: self.http_public_page,
             leases,
             stop_grace: self.stop_grace.unwrap_or(STOP_GRACE),
             secret_file,
@@ -154,6 +162,7 @@ impl Keys {
             ("control", self.control.is_some()),
             ("http", self.http.is_some()),
             ("http_hosts", !self.http_hosts.is_empty()),
+            ("http_public_page", self.http_public_page),
             ("leases", self.leases.is_some()),
             ("stop_grace", self.stop_grace.is_some()),
         ];
@@ -229,12 +238,13 @@ impl SettingsFile {
 
 impl Settings {
     /// Reads the secret of the cluster from a file. White space at the beginning and the end is
-    /// ignored. Logs a warning if all users of this machine may read the file.
+    /// ignored. The node does not start if all users of this machine can access the file: see
+    /// [`DriverConfig::allow_open_secret_files`].
     ///
     /// # Errors
     /// [`StartError::SettingsFile`] when the file cannot be read.
     pub fn secret_file(mut self, path: impl AsRef<Path>) -> Result<Self, StartError> {
-        self.config.secret = Some(read_secret(path.as_ref())?);
+        self.config.secret = Some(self.read_secret(path.as_ref())?);
         Ok(self)
     }
 
@@ -244,21 +254,23 @@ impl Settings {
     /// # Errors
     /// [`StartError::SettingsFile`] when the file cannot be read.
     pub fn previous_secret_file(mut self, path: impl AsRef<Path>) -> Result<Self, StartError> {
-        let secret = read_secret(path.as_ref())?;
+        let secret = self.read_secret(path.as_ref())?;
         self.config.previous_secret = Some(secret).filter(|secret| !secret.0.is_empty());
         Ok(self)
     }
-}
 
-fn read_secret(path: &Path) -> Result<Secret, StartError> {
-    let path = full_path_of_secret(path)?;
-    let failed = |error| StartError::SettingsFile { path: path_of_secret(&path), error };
-    let text =
-        read_bounded(&path, MAX_FILE_MIB).and_then(|bytes| decode(&bytes)).map_err(failed)?;
-    if let Some(warning) = SettingsFile::secret_warning(&path) {
-        tracing::warn!("{warning}");
+    fn read_secret(&mut self, path: &Path) -> Result<Secret, StartError> {
+        let path = full_path_of_secret(path)?;
+        let failed = |error| StartError::SettingsFile { path: path_of_secret(&path), error };
+        let text =
+            read_bounded(&path, MAX_FILE_MIB).and_then(|bytes| decode(&bytes)).map_err(failed)?;
+        if let Some(warning) = SettingsFile::secret_warning(&path) {
+            tracing::warn!("{warning}");
+        }
+        let secret = Secret(text.trim().to_owned());
+        self.driver.unapplied.secrets.note_file(&secret, &path);
+        Ok(secret)
     }
-    Ok(Secret(text.trim().to_owned()))
 }
 
 /// Like [`SettingsFile::full_path`], but redacts the path in errors, in case it is the secret.

@@ -62,6 +62,12 @@ impl Layers {
             self.variables.iter().cloned().partition(is_app_variable);
         let mut variables = Variables::read::<Keys>(&others)?;
         let mut unknown = std::mem::take(&mut variables.unknown);
+        if let Some(name) = unknown.iter().find(|name| is_about_safety(name)) {
+            return Err(settings_error(format!(
+                "the environment variable {name} is no setting, and the node may be unsafe without the one that \
+                 it is meant to be; correct or unset it"
+            )));
+        }
         // `take_app` has removed the variables that the application reads, so the rest are unknown.
         unknown.extend(Variables::names(&app_variables));
         unknown.sort_unstable();
@@ -104,9 +110,9 @@ impl Layers {
         // Serialization skips `unapplied` and `network`, so the merged table has lost their values
         // from the base settings.
         if let Some(base) = &self.base {
-            unapplied.secrets = base.driver.unapplied.secrets.clone();
+            unapplied.secrets.inherit(&base.driver.unapplied.secrets);
         }
-        unapplied.secrets.note(&self.variables);
+        unapplied.secrets.note_variables(&self.variables);
         file.settings.driver.network =
             self.base.as_ref().and_then(|base| base.driver.network.clone());
         Ok((file, written))
@@ -190,6 +196,13 @@ impl Layers {
             }))
         })
     }
+}
+
+/// Whether a variable seems to be about secrets, TLS, the stored state or leases.
+fn is_about_safety(name: &str) -> bool {
+    let key =
+        name.trim_start_matches("PARTISAN_").trim_start_matches("CONFIG_").to_ascii_uppercase();
+    key.contains("SECRET") || ["TLS", "STATE", "LEASE"].iter().any(|prefix| key.starts_with(prefix))
 }
 
 fn is_app_variable((name, _): &(OsString, OsString)) -> bool {

@@ -9,6 +9,7 @@ use partisan_proto::types::ordered::OrderedSet;
 use serde::{Deserialize, Deserializer};
 
 use crate::config::file::settings_error;
+use crate::config::literal::refuse_reference;
 use crate::types::error::StartError;
 
 /// Bounds memory use, which grows quadratically with the number of voters.
@@ -39,6 +40,8 @@ impl LeaseKeys {
                 "`leases` names {count} voters, and the limit is {MAX_VOTERS}; name three or five nodes"
             )));
         }
+        let mut names = self.voters.iter().chain(&self.previous_voters);
+        names.try_for_each(|name| refuse_reference("leases.voters", name.as_str()))?;
         self.check().map_err(|text| settings_error(text.into()))?;
 
         let with_length = |options: LeaseOptions, length| match length {

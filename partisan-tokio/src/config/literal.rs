@@ -1,34 +1,46 @@
 //! Detects quotes and variable references that a shell would have removed or expanded.
 //!
 //! Env files, systemd units and Kubernetes manifests pass them on literally. Such a value is still
-//! a valid path, name or secret, and stored state may depend on it. So it gets a warning, and is
-//! never rewritten.
+//! a valid path, name or secret, and stored state may depend on it. So it is never rewritten. A
+//! `${...}` in one of the library's settings is an error, and the other forms get a warning.
 
+use partisan_proto::driver::security::is_placeholder;
+pub(crate) use partisan_proto::driver::security::unquoted;
 use toml::{Table, Value};
 
+use crate::config::file::settings_error;
+use crate::types::error::StartError;
 use crate::types::excerpt::excerpt;
 
-/// The text between a pair of quotes that enclose all of `text`.
-pub(crate) fn unquoted(text: &str) -> Option<&str> {
-    let pairs = [('"', '"'), ('\'', '\''), ('“', '”')];
-    pairs.into_iter().find_map(|(open, close)| text.strip_prefix(open)?.strip_suffix(close))
+/// Refuses the strings of a table that contain a reference such as `${NAME}`. `prefix` is the table's name with a
+/// trailing dot. The error omits the value, which may be secret.
+pub(crate) fn refuse_references(table: &Table, prefix: &str) -> Result<(), StartError> {
+    table.iter().try_for_each(|(key, value)| {
+        let name = format!("{prefix}{key}");
+        let check = |value: &Value| match value {
+            Value::Table(inner) => refuse_references(inner, &format!("{name}.")),
+            value => refuse_reference(&name, value.as_str().unwrap_or_default()),
+        };
+        value.as_array().map_or_else(|| check(value), |items| items.iter().try_for_each(check))
+    })
 }
 
-/// Whether all of `text` is a reference that a shell or a template should have replaced.
-pub(super) fn is_placeholder(text: &str) -> bool {
-    let text = unquoted(text).unwrap_or(text);
-    let between = |(open, close): (&str, &str)| text.strip_prefix(open)?.strip_suffix(close);
-    let is_name = |name: &str| {
-        let is_of_name = |c: char| c.is_ascii_alphanumeric() || "_- ".contains(c);
-        // A random password may also begin with `$`, but unlike a variable name it mixes cases.
-        let is_mixed = name.contains(char::is_lowercase) && name.contains(char::is_uppercase);
-        name.starts_with(char::is_alphabetic) && name.chars().all(is_of_name) && !is_mixed
+pub(crate) fn refuse_reference(setting: &str, text: &str) -> Result<(), StartError> {
+    // A random secret may contain these marks too, but hardly around a name.
+    let is_reference = |rest: &str| {
+        let after_name = rest.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
+        after_name.len() < rest.len()
+            && after_name.starts_with(['}', ':', '-'])
+            && after_name.contains('}')
     };
-    [("${", "}"), ("$(", ")"), ("{{", "}}")].into_iter().any(|marks| between(marks).is_some())
-        || [("$", ""), ("%", "%"), ("<", ">"), ("`", "`")]
-            .into_iter()
-            .filter_map(between)
-            .any(is_name)
+    if text.split("${").skip(1).any(is_reference) {
+        let setting = excerpt(setting);
+        let text = format!(
+            "`{setting}` refers to a variable that was not expanded; write the value itself"
+        );
+        return Err(settings_error(text));
+    }
+    Ok(())
 }
 
 /// The warning, if any, for the value `text` of `setting`. It omits the value, which may be secret.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::discovery::DiscoveryConfig;
 use crate::config::driver::DriverConfig;
 use crate::config::file::{SettingsFile, parse, read_text};
+use crate::config::literal::refuse_references;
 use crate::io::Machine;
 use crate::io::files::disk::Disk;
 use crate::io::tls::TlsConfig;
@@ -54,8 +55,6 @@ pub struct Settings {
     /// Otherwise it takes the address of the machine's only interface, or on Linux, of the one with
     /// the default route. If that leaves several, as on a Mac with a VPN, the start fails, and the
     /// error lists them.
-    ///
-    /// On Windows, `[::]` accepts only IPv6, so also listen on `0.0.0.0:PORT`.
     pub advertise: Vec<Address>,
     /// Tags that other nodes see.
     pub tags: Vec<Tag>,
@@ -132,8 +131,8 @@ impl Settings {
     /// Sets the driver configuration, but preserves security settings that were made earlier.
     ///
     /// If `driver.tls` is the default, the earlier TLS configuration is kept. If it names no files,
-    /// the earlier files are kept; call [`Settings::tls`] to remove them. `require_secret` also
-    /// stays set.
+    /// the earlier files are kept; call [`Settings::tls`] to remove them. `require_secret` and
+    /// `insecure` also stay set.
     #[must_use]
     pub fn driver(mut self, mut driver: DriverConfig) -> Self {
         if driver.tls == TlsConfig::default() {
@@ -150,7 +149,15 @@ impl Settings {
             driver.tls = TlsConfig { encryption, reload_interval, ..self.driver.tls };
         }
         driver.require_secret |= self.driver.require_secret;
+        driver.insecure |= self.driver.insecure;
         self.driver = DriverConfig { unapplied: self.driver.unapplied, ..driver };
+        self
+    }
+
+    /// Lets the node listen beyond loopback without a secret: see [`DriverConfig::insecure`].
+    #[must_use]
+    pub const fn insecure(mut self) -> Self {
+        self.driver.insecure = true;
         self
     }
 
@@ -210,13 +217,14 @@ impl Settings {
     ///
     /// # Errors
     /// [`StartError::Config`], [`StartError::IncompleteTls`], [`StartError::Discovery`];
-    /// [`StartError::Settings`] if [`DriverConfig::require_secret`] is not met.
+    /// [`StartError::Settings`] if a secret is missing or open to all, or a `${...}` was not expanded.
     pub fn validate(&self) -> Result<(), StartError> {
-        self.check_secret()?;
         self.config.validate()?;
+        refuse_references(&toml::Table::try_from(self).unwrap_or_default(), "")?;
         self.driver.validate()?;
         self.driver.discovery.validate()?;
-        self.driver.tls.validate(self.config.secret.is_some())
+        self.driver.tls.validate(self.config.secret.is_some())?;
+        self.check_secret()
     }
 }
 
@@ -235,6 +243,8 @@ struct Tables {
     state_dir: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     require_secret: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    insecure: bool,
     #[serde(default)]
     config: Config,
     #[serde(default)]
@@ -258,8 +268,9 @@ impl From<Tables> for Settings {
             tls,
             discovery,
             require_secret,
+            insecure,
         } = tables;
-        let driver = DriverConfig { tls, discovery, require_secret, ..driver };
+        let driver = DriverConfig { tls, discovery, require_secret, insecure, ..driver };
         Self { name, listen, advertise, tags, state_dir, config, driver }
     }
 }
@@ -269,7 +280,7 @@ impl From<Settings> for Tables {
         let Settings { name, listen, advertise, tags, state_dir, config, driver } = settings;
         let tls = driver.tls.clone();
         let discovery = driver.discovery.clone();
-        let require_secret = driver.require_secret;
+        let DriverConfig { require_secret, insecure, .. } = driver;
         Self {
             name,
             listen,
@@ -277,6 +288,7 @@ impl From<Settings> for Tables {
             tags,
             state_dir,
             require_secret,
+            insecure,
             config,
             driver,
             tls,

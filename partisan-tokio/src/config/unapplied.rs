@@ -1,6 +1,6 @@
 //! The keys of a file that [`Node::start`](crate::Node::start) does not apply.
 
-use crate::config::secret::SecretVariables;
+use crate::config::secret::SecretSources;
 
 /// Keys and warnings that were read along with the settings but are not part of them. They are
 /// carried with the settings so that the node can log them at startup. All values compare equal, so
@@ -11,7 +11,7 @@ pub struct Unapplied {
     pub(super) variables: Vec<String>,
     /// Warnings about literal quotes and unexpanded variable references.
     pub(crate) literals: Vec<String>,
-    pub(super) secrets: SecretVariables,
+    pub(super) secrets: SecretSources,
 }
 
 impl Unapplied {

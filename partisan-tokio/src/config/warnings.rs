@@ -12,7 +12,7 @@ impl Settings {
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let exposed = self.listen.iter().find(|address| !address.is_loopback());
-        let unauthenticated = exposed.filter(|_| !self.is_authenticating()).map(|address| {
+        let unauthenticated = exposed.filter(|_| self.driver.insecure).map(|address| {
             format!(
                 "anybody who reaches {address} can join this cluster and control its nodes, and \
                  nothing is encrypted; run `partisan secret` and give all nodes that secret"
@@ -24,9 +24,8 @@ impl Settings {
             "`driver.accept_backlog` is not above `connections.max_pending`, so idle connections can \
              keep other nodes out; raise it",
         );
-        self.secret_error()
+        unauthenticated
             .into_iter()
-            .chain(unauthenticated)
             .chain(self.tls_warning().into_iter().chain(backlog).map(Into::into))
             .chain(self.driver.unapplied.warnings())
             .collect()
@@ -37,30 +36,16 @@ impl Settings {
         // All of these warnings are about a configured certificate.
         tls.certificate.as_ref()?;
 
-        let has_authority = tls.authority.is_some();
-        let has_secret = self.config.secret.is_some();
-        Some(match (tls.encryption, has_authority, has_secret) {
-            (EncryptionMode::Off, true, _) => {
-                "`tls.authority` is not used, since `tls.encryption` is \"off\": no certificate is \
-                 checked, and nothing is encrypted; remove `tls.encryption`"
-            }
-            (EncryptionMode::Off, false, _) => {
+        Some(match (tls.encryption, &tls.authority) {
+            (_, Some(_)) => return None,
+            (EncryptionMode::Off, None) => {
                 "`tls.certificate` is not used, since `tls.encryption` is \"off\": nothing is \
                  encrypted; remove `tls.encryption`, and set `tls.authority`"
             }
-            (_, false, false) => {
-                "`tls.certificate` is not used without `tls.authority` or a secret: anybody can \
-                 join, and nothing is encrypted; set `tls.authority`"
-            }
-            (_, false, true) => {
+            (_, None) => {
                 "this node shows its certificate and checks none; set `tls.authority` once all \
                  nodes have certificates"
             }
-            (EncryptionMode::Preferred, true, true) if tls.revocation_list.is_some() => {
-                "a node with the secret needs no certificate if it does not encrypt, so a revoked \
-                 one can return; set `tls.encryption` to \"required\""
-            }
-            (_, true, _) => return None,
         })
     }
 }
@@ -107,18 +92,14 @@ mod tests {
     #[test]
     fn insecure_settings_cause_warnings() {
         // The lines of a file, and a part of each warning that it causes.
-        let cases: [(&[&str], &[&str]); 12] = [
+        let cases: [(&[&str], &[&str]); 8] = [
             (&[], &[]),
-            (&[EXPOSED], &["partisan secret"]),
+            (&[EXPOSED, "insecure = true"], &["partisan secret"]),
             (&[EXPOSED, SECRET], &[]),
             (&[EXPOSED, CERTIFICATE, AUTHORITY, LIST], &[]),
             (&[EXPOSED, SECRET, CERTIFICATE, AUTHORITY], &[]),
-            (&[EXPOSED, CERTIFICATE, AUTHORITY, OFF], &["anybody", "`tls.authority` is not used"]),
-            (&[SECRET, CERTIFICATE, AUTHORITY, OFF], &["`tls.authority` is not used"]),
             (&[SECRET, CERTIFICATE, OFF], &["`tls.certificate` is not used"]),
-            (&[CERTIFICATE], &["`tls.certificate` is not used"]),
             (&[SECRET, CERTIFICATE], &["checks none"]),
-            (&[SECRET, CERTIFICATE, AUTHORITY, LIST], &["a revoked one can return"]),
             (&["config.connections.max_pending = 1024"], &["accept_backlog"]),
         ];
 

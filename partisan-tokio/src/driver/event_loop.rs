@@ -479,6 +479,7 @@ impl EventLoop {
             LoopRequest::Exchanges(reply) => drop(reply.send(self.core.exchanges())),
             LoopRequest::Secrets(new, reply) => {
                 drop(reply.send(new.apply(&mut self.core, self.driver.tls.as_deref())));
+                self.feed(Event::Wake);
             }
         }
         false

@@ -43,8 +43,6 @@ pub(crate) struct Overviews {
     servers: Arc<Servers>,
     /// The statistics of each kind of keyed servers that the application has started.
     keyed: Mutex<OrderedMap<String, Arc<KeyedStats>>>,
-    /// The warning to show if the shared secret does not protect the node.
-    pub(crate) secret_error: Mutex<Option<String>>,
     /// The warning to show while the machine lacks an address that the node advertises.
     pub(crate) lost_address: Mutex<Option<String>>,
     /// Whether the core has ever had a concern. Until then, no overview involves the event loop.
@@ -140,7 +138,6 @@ impl Driver {
             self.overviews.keyed_stats(&keyed.kind).add_to(keyed);
         }
 
-        overview.warnings.extend(self.overviews.secret_error.lock().clone());
         overview.warnings.extend(self.overviews.lost_address.lock().clone());
         if self.overviews.has_had_concerns.load(Ordering::Relaxed) {
             let asking = self.ask_loop(LoopRequest::Concerns);

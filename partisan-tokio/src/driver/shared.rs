@@ -18,7 +18,7 @@ use partisan_proto::driver::services::{NodeNames, RttEstimator};
 use partisan_proto::processes::Effect;
 use partisan_proto::processes::keyed::SharedLimits;
 use partisan_proto::types::{CloseReason, Instance, Serial};
-use partisan_proto::{Config, Instant, NodeId, NodeName, Notification, ProcessId};
+use partisan_proto::{Address, Config, Instant, NodeId, NodeName, Notification, ProcessId};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 
 use crate::config::driver::DriverConfig;
@@ -113,10 +113,9 @@ pub(crate) struct DriverCounters {
     pub(crate) refused_releases: Mutex<LogLimit>,
     pub(crate) servers_killed: AtomicU64,
     pub(crate) runtime_lags: AtomicU64,
-    /// What the application's recorder has been given: the value of each counter, and the bucket
-    /// counts of each histogram.
+    /// What the application's recorder has been given: the value of each counter.
     #[cfg(feature = "metrics")]
-    pub(crate) recorded: Mutex<partisan_proto::types::ordered::OrderedMap<metrics::Key, Vec<u64>>>,
+    pub(crate) recorded: Mutex<partisan_proto::types::ordered::OrderedMap<metrics::Key, u64>>,
     /// Whether another node of this name had recorded metrics when this one first did.
     #[cfg(feature = "metrics")]
     pub(crate) has_recorded_predecessor: std::sync::OnceLock<bool>,
@@ -159,6 +158,8 @@ pub(crate) struct Driver {
     pub(crate) state_dir: Option<PathBuf>,
     /// The claim on the state directory. Weak, so that handles of a stopped node do not hold it.
     pub(crate) claim: Weak<Claim>,
+    /// The addresses at which the node listens.
+    pub(crate) bound: Vec<Address>,
     pub(crate) store_status: Arc<StoreStatus>,
     /// Reads and writes the file of a voter's fencing token.
     pub(crate) fence_worker: FileWorker,
@@ -254,6 +255,7 @@ pub(super) struct Prepared {
     pub(super) recovered: Option<Recovered>,
     pub(super) state_dir: Option<PathBuf>,
     pub(super) claim: Weak<Claim>,
+    pub(super) bound: Vec<Address>,
 }
 
 /// An application panic leaves no state here inconsistent: see [`sync`](crate::types::sync).
@@ -287,7 +289,7 @@ impl Driver {
         core: &partisan_proto::Node,
         prepared: Prepared,
     ) -> (Arc<Self>, mpsc::Sender<LoopRequest>, LoopQueues) {
-        let Prepared { limits, machine, disk, tls, readiness, recovered, state_dir, claim } =
+        let Prepared { limits, machine, disk, tls, readiness, recovered, state_dir, claim, bound } =
             prepared;
         let loop_capacity = Arc::new(Semaphore::new(limits.loop_bytes));
         let send_gate = SendGate::default();
@@ -344,6 +346,7 @@ impl Driver {
             node_names: core.names(),
             state_dir,
             claim,
+            bound,
             store_status: Arc::default(),
             fence_worker: FileWorker::default(),
             subscribers: Mutex::new(Some(broadcast::Sender::new(limits.event_queue))),
@@ -488,6 +491,7 @@ impl Driver {
             recovered: None,
             state_dir: None,
             claim: Weak::new(),
+            bound: Vec::new(),
         };
         let (driver, _, queues) = Self::new(&core, prepared);
         (driver, queues.events)

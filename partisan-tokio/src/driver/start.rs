@@ -55,7 +55,7 @@ pub(crate) async fn start(
     reset_pace();
     let machine = settings.machine();
     let warnings = settings.warnings();
-    let secret_error = settings.secret_error();
+    let closure = settings.closure();
     let Settings { name, listen, advertise, tags, state_dir, config, driver: limits, .. } =
         settings;
     let (encryption, tls) = tls::prepare(&machine, &name, &config, &limits.tls).await?.unzip();
@@ -69,6 +69,10 @@ pub(crate) async fn start(
     };
 
     let listeners = machine.bind(&listen, limits.accept_backlog).await?;
+    // A host name shows only now whether it is local.
+    let bound =
+        Vec::from_iter(listeners.iter().filter_map(|it| Some(it.local_addr().ok()?.into())));
+    closure.check(&bound)?;
     let (addresses, derived) = addresses(&name, advertise, &listeners).await?;
     let spec = NodeSpec::new(name.clone(), addresses, &config.channels, tags)?;
 
@@ -101,7 +105,8 @@ pub(crate) async fn start(
 
     let held = Arc::new(claim);
     let claim = Arc::downgrade(&held);
-    let prepared = Prepared { limits, machine, disk, tls, readiness, recovered, state_dir, claim };
+    let prepared =
+        Prepared { limits, machine, disk, tls, readiness, recovered, state_dir, claim, bound };
     let (driver, requests, queues) = Driver::new(&core, prepared);
     // Subscribe before spawning the tasks, so that their first events are not missed.
     let events =
@@ -122,19 +127,8 @@ pub(crate) async fn start(
     drop(span);
 
     tracing::info!(node = %spec, "started");
-    log_warnings(&warnings, secret_error.as_ref());
-    *driver.overviews.secret_error.lock() = secret_error;
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     Ok(Started { driver, requests, events })
-}
-
-fn log_warnings(warnings: &[String], secret_error: Option<&String>) {
-    for warning in warnings {
-        if secret_error == Some(warning) {
-            tracing::error!("{warning}");
-        } else {
-            tracing::warn!("{warning}");
-        }
-    }
 }
 
 /// Returns the addresses to advertise, and those of them that come from the machine's interfaces.

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
+use partisan_proto::Address;
 use partisan_proto::erlang::term::ConvertError;
 use partisan_proto::erlang::{CommandError, SpecError};
 use thiserror::Error;
@@ -45,6 +46,23 @@ pub enum StartError {
     /// first, and with `panic = "abort"` the program ends instead.
     #[error("a node needs a tokio runtime with timers; build the runtime with `enable_all()`")]
     NoTimers,
+    /// Other machines can reach the node, and its peers need not authenticate.
+    #[error(
+        "anybody who reaches {address} could join this Erlang cluster and call its servers; require keys or a \
+         CA, or set `insecure` if only trusted programs reach that address"
+    )]
+    Open {
+        /// An address beyond loopback, at which the node listens or which it advertises.
+        address: Address,
+    },
+    /// The opt-out is set although the node authenticates its peers.
+    #[error(
+        "`insecure` is set beside keys or a CA; remove it, so that the node cannot start without them"
+    )]
+    InsecureBesideKeys,
+    /// Every user of the machine can access the TLS key.
+    #[error("{0}, or set `allow_open_secret_files`")]
+    OpenKeyFile(String),
 }
 
 /// Why a command to a running node failed.

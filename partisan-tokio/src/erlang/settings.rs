@@ -29,6 +29,11 @@ pub struct Settings {
     /// The TLS files. Either all nodes of a cluster use TLS or none do. Erlang nodes enable it by
     /// setting `tls` to `true`.
     pub tls: Option<TlsFiles>,
+    /// Lets the node listen or advertise beyond loopback although its peers need neither a key nor a certificate
+    /// of a CA. Anybody who reaches it can then join. It is an error if they need one. Default `false`.
+    pub insecure: bool,
+    /// Lets the node start although every user of the machine can access its TLS key. Default `false`.
+    pub allow_open_secret_files: bool,
     /// The settings of the protocol.
     pub config: Config,
     /// How values are converted to terms. Default: for Erlang, so `None` is `undefined`.
@@ -61,6 +66,8 @@ impl Settings {
             advertise: Vec::new(),
             channels: Vec::new(),
             tls: None,
+            insecure: false,
+            allow_open_secret_files: false,
             config: Config::default(),
             dialect: Dialect::default(),
             mailbox: 1 << 18,
@@ -90,6 +97,13 @@ impl Settings {
     #[must_use]
     pub fn network(mut self, network: SimulatedNetwork) -> Self {
         self.network = Some(network);
+        self
+    }
+
+    /// Sets [`Settings::insecure`](#structfield.insecure).
+    #[must_use]
+    pub const fn insecure(mut self) -> Self {
+        self.insecure = true;
         self
     }
 
@@ -123,7 +137,7 @@ pub struct TlsFiles {
     pub key: PathBuf,
     /// The trusted CA certificates (`cacertfile` with `{verify, verify_peer}`). Each peer must
     /// present a certificate signed by one of them, but its names are not checked. If `None`, peers
-    /// need no certificate, and anyone who can reach the node can join.
+    /// need no certificate.
     pub authority: Option<PathBuf>,
 }
 

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::TryFutureExt;
-use partisan_proto::erlang::{self, NodeSpec, Outbox, SpecError};
-use partisan_proto::types::{Host, Instant, NodeName};
+use partisan_proto::erlang::{self, Authentication, NodeSpec, Outbox, SpecError};
+use partisan_proto::types::{Address, ConfigError, Host, Instant, NodeName};
 use tokio::sync::{broadcast, mpsc};
 use tokio::task::JoinSet;
 
@@ -14,6 +14,7 @@ use super::error::StartError;
 use super::event_loop::{EventLoop, Input, Requests, State, accept, accept_shared};
 use super::node::{Node, Running, View};
 use super::settings::Settings;
+use crate::config::secret::{Closure, open_file_error};
 use crate::io::{Machine, NodeRuntime, TaskKind, tls};
 use crate::types::panics::{catch, caught, log_panic};
 use crate::types::send_gate::SendGate;
@@ -36,6 +37,7 @@ impl Node {
         let bind = |error| StartError::Bind { address: settings.listen, error };
         let name = NodeName::new(&settings.name).map_err(|_| SpecError::Name)?;
         let machine = Machine::new(settings.network.as_ref(), &name);
+        check_closed(&settings, &machine, &[settings.listen.into()])?;
         let listener = machine.bind_one(settings.listen, BACKLOG).map_err(bind)?;
         let address = listener.local_addr().map_err(bind)?;
         Self::run(settings, machine, vec![address], |inputs| accept(listener, inputs))
@@ -49,7 +51,8 @@ impl Node {
     /// open as long as the native node runs. If packet loss delays a native peer for longer than
     /// 200 ms, its dial fails and it retries.
     ///
-    /// Stop the native node last, because it owns the port.
+    /// The native node's secret and certificates do not protect this one. Beyond loopback, it needs keys, a CA or
+    /// [`insecure`](Settings::insecure()) of its own. Stop the native node last, because it owns the port.
     ///
     /// ```
     /// use partisan_tokio::{Node, NodeName, Settings, erlang};
@@ -76,6 +79,11 @@ impl Node {
         if native.driver.has_stopped() {
             return Err(StartError::NativeStopped);
         }
+        check_closed(
+            &settings,
+            &native.driver.machine,
+            &[&native.driver.bound[..], native.spec().addresses()].concat(),
+        )?;
         let accepted = native.driver.erlang.claim().ok_or(StartError::PortShared)?;
         let spec = native.spec();
         let addresses = spec.addresses().iter().filter_map(|address| match address.host {
@@ -146,6 +154,32 @@ impl Node {
         machine.on_start(tokio::spawn(task).abort_handle());
         Ok(Self(Arc::new(running)))
     }
+}
+
+/// Checks that strangers cannot join a node that listens at these addresses, unless it is meant to be open.
+fn check_closed(
+    settings: &Settings,
+    machine: &Machine,
+    listening: &[Address],
+) -> Result<(), StartError> {
+    let key =
+        settings.tls.as_ref().filter(|_| !settings.allow_open_secret_files).map(|tls| &tls.key);
+    if let Some(error) = key.and_then(|key| open_file_error(key)) {
+        return Err(StartError::OpenKeyFile(error));
+    }
+
+    let has_keys = settings.config.authentication.as_ref().is_some_and(Authentication::is_required);
+    let has_authority = settings.tls.as_ref().is_some_and(|tls| tls.authority.is_some());
+    let closure = Closure {
+        is_authenticating: has_keys || has_authority,
+        is_insecure: settings.insecure,
+        is_isolated: machine.is_isolated(),
+    };
+    let advertised = Vec::from_iter(settings.advertise.iter().map(|it| Address::from(*it)));
+    closure.check(listening.iter().chain(&advertised)).map_err(|error| match error {
+        ConfigError::Open { address } => StartError::Open { address },
+        _ => StartError::InsecureBesideKeys,
+    })
 }
 
 fn check_runtime() -> Result<(), StartError> {

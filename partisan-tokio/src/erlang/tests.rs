@@ -181,7 +181,7 @@ async fn wrong_settings_are_explained() {
     let error = Node::start(Settings::new("rust")).await.unwrap_err();
     assert!(error.to_string().contains('@'), "{error}");
 
-    let everywhere = Settings::new("rust@h").listen(([0, 0, 0, 0], 0).into());
+    let everywhere = Settings::new("rust@h").listen(([0, 0, 0, 0], 0).into()).insecure();
     let error = Node::start(everywhere).await.unwrap_err();
     assert!(error.to_string().contains("dial"), "{error}");
 

@@ -81,6 +81,7 @@ impl ServiceError {
             Self::Settings(_)
             | Self::NoRole { .. }
             | Self::NoVoters
+            | Self::Leases(LeaseError::NoStateDir)
             | Self::Start(
                 StartError::NoName { .. }
                 | StartError::Nameless

@@ -40,9 +40,11 @@ pub struct Flags {
     pub cluster: Option<ClusterName>,
     pub secret_file: Option<PathBuf>,
     pub previous_secret_file: Option<PathBuf>,
+    pub insecure: bool,
     pub control: Option<PathBuf>,
     pub http: Option<Address>,
     pub http_hosts: Vec<String>,
+    pub http_public_page: bool,
 }
 
 impl Flags {
@@ -93,6 +95,7 @@ impl Flags {
         replace(&mut file.join, self.join);
         replace(&mut file.http_hosts, self.http_hosts);
         file.http = self.http.or(file.http);
+        file.http_public_page |= self.http_public_page;
         file.control = expand_path(self.control)?.or(file.control);
         settings.state_dir = expand_path(self.state_dir)?.or(settings.state_dir);
         if !self.discover.is_empty() {
@@ -100,6 +103,7 @@ impl Flags {
         }
 
         settings.config.roster |= self.roster;
+        settings.driver.insecure |= self.insecure;
         if let Some(cluster) = self.cluster {
             settings.config.cluster = cluster;
         }

@@ -121,9 +121,9 @@ use task::{Task, Work, stop_signal};
 /// |---|---|
 /// | `join` | The node [joins](crate::manual::membership#join) the new contacts, as at its start. |
 /// | `discovery` | Discovery restarts with the new settings. |
-/// | `control`, `http`, `http_hosts` | The node listens on the new address, or keeps the old one if that fails. |
+/// | `control`, `http`, `http_hosts`, `http_public_page` | The node listens on the new address, or keeps the old one if that fails. |
 /// | `stop_grace`, `tags` | The new values apply. Under `client-server`, tags do not change. |
-/// | secrets | [New connections use the new secrets](crate::manual::security#change-the-secret). Adding a first secret needs a restart. |
+/// | secrets | [The node uses the new secrets](crate::manual::security#change-the-secret). Adding a first secret needs a restart. |
 /// | certificates, revocation lists | They are reloaded periodically, without a signal. |
 /// | all others, including `[leases]` and `[app]` | The node logs which changed settings need a restart. |
 ///

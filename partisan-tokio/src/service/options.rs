@@ -40,8 +40,8 @@ impl ServiceOptions {
     /// The service reads variables as follows:
     ///
     /// - It strips stray quotes from addresses, durations and numbers. If a path, name or secret
-    ///   contains such quotes, or a reference such as `${STATE_DIRECTORY}`, it warns and uses the
-    ///   value as written.
+    ///   contains such quotes, it warns and uses the value as written. A reference such as
+    ///   `${STATE_DIRECTORY}` is an error, except in `[app]`.
     /// - It converts the name of a channel, handler or tag in a variable's name to lower case. To
     ///   configure a name with capitals, use the settings file.
     /// - It ignores the variables that Kubernetes injects for a Service named `partisan`,

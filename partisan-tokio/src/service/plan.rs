@@ -14,6 +14,7 @@ use super::flags::{Flags, SECRET_PLACEHOLDER};
 use super::{ServiceError, ServiceOptions};
 use crate::config::file::SettingsFile;
 use crate::config::layers::{Environment, Layers};
+use crate::config::literal::refuse_reference;
 use crate::config::settings::Settings;
 use crate::config::unapplied::unknown_variable_warning;
 use crate::telemetry::http::HttpOptions;
@@ -80,6 +81,10 @@ impl Plan {
         settings.driver.unapplied.mark_applied();
         settings.validate().map_err(|error| validation_error(&error, &layers.variables))?;
         check_role(&settings)?;
+        file.control
+            .iter()
+            .try_for_each(|it| refuse_reference("control", &it.to_string_lossy()))?;
+        file.http_hosts.iter().try_for_each(|it| refuse_reference("http_hosts", it))?;
 
         let mut warnings: Vec<_> =
             file.unknown_variables.iter().map(|name| unknown_variable_warning(name)).collect();
@@ -114,7 +119,9 @@ impl Plan {
             settings,
             join: file.join,
             control: file.control,
-            http: file.http.map(|address| HttpOptions::new(address).hosts(file.http_hosts)),
+            http: file.http.map(|address| {
+                HttpOptions::new(address).hosts(file.http_hosts).public_page(file.http_public_page)
+            }),
             leases: file.leases,
             stop_grace: file.stop_grace,
             app: Table::new(),

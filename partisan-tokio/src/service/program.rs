@@ -18,6 +18,7 @@ pub use super::signals::Signals;
 pub use super::text::{harmless, time};
 use super::{Service, ServiceError, ServiceOptions};
 use crate::api::Node;
+pub use crate::config::secret::open_file_error;
 use crate::driver::events::EventStream;
 
 /// The allowance for shutdown phases without a setting. It makes the default deadline 29 s.

@@ -86,7 +86,7 @@ async fn change_secret(node: &Node, old: &mut Settings, new: &Settings) -> Optio
         return Some(format!("the secret is unchanged: {error}"));
     }
     (old.config.secret, old.config.previous_secret) = secrets(new);
-    Some("new connections use the new secret".into())
+    Some("new secret".into())
 }
 
 /// Whether tags determine the node's role, in which case they cannot change at run time.

@@ -10,6 +10,7 @@ use thiserror::Error;
 use super::sample::Sample;
 use crate::api::Node;
 use crate::driver::status::Status;
+use crate::io::tls::UNCOVERED;
 
 /// Why a node is not healthy, or not ready.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -56,6 +57,9 @@ pub enum HealthError {
     /// The node cannot get leases or fencing tokens, so it cannot start keyed servers.
     #[error(transparent)]
     Leases(LeaseStatus),
+    /// The CA of the node's certificate has been removed from `tls.authority`.
+    #[error("{UNCOVERED}")]
+    CertificateUncovered,
 }
 
 impl HealthError {
@@ -127,6 +131,9 @@ impl Node {
 impl Sample {
     pub(crate) fn health(&self) -> Result<(), HealthError> {
         let status = self.status()?;
+        if self.certificate.as_ref().is_some_and(|it| !it.is_covered) {
+            return Err(HealthError::CertificateUncovered);
+        }
         status.company.as_ref().map_err(HealthError::of)?;
         if let Some(error) = &self.not_stored {
             return Err(HealthError::NotStored { error: error.clone() });

@@ -52,6 +52,28 @@ pub(crate) struct Histogram {
 pub(crate) type Labels = Vec<Label>;
 pub(crate) type Label = (&'static str, Cow<'static, str>);
 
+impl Histogram {
+    /// Its series as Prometheus has them: cumulative buckets, a sum and a count. Each has the suffix of its name.
+    pub(crate) fn series(&self) -> Vec<(&'static str, Labels, f64)> {
+        let mut series = Vec::new();
+        for (labels, counts, total) in &self.values {
+            let bounds = self.bounds.iter().map(|bound| bound.as_secs_f64().to_string());
+            let mut sum = 0;
+            for (bound, count) in bounds.chain(["+Inf".to_owned()]).zip(counts) {
+                sum += count;
+                series.push((
+                    "_bucket",
+                    [&labels[..], &[("le", bound.into())]].concat(),
+                    sum as f64,
+                ));
+            }
+            series.push(("_sum", labels.clone(), total.as_secs_f64()));
+            series.push(("_count", labels.clone(), sum as f64));
+        }
+        series
+    }
+}
+
 impl Metric {
     fn new(kind: Kind, name: &str, help: &'static str, values: Vec<(Labels, f64)>) -> Self {
         let end = if kind == Kind::Counter { "_total" } else { "" };

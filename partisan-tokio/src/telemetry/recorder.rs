@@ -3,14 +3,11 @@
 //! A recorder outlives the nodes of its program, so a restarted node finds the series of its
 //! predecessor there.
 
-use metrics::{
-    Key, Label, Level, Metadata, describe_counter, describe_gauge, describe_histogram,
-    with_recorder,
-};
+use metrics::{Key, Label, Level, Metadata, describe_counter, describe_gauge, with_recorder};
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use tokio::time::Instant;
 
-use super::metrics::{Histogram, Kind, Labels, Metric, histograms, metrics as metrics_of};
+use super::metrics::{Kind, Labels, Metric, histograms, metrics as metrics_of};
 use super::sample::Sample;
 use crate::api::Node;
 use crate::types::sync::Mutex;
@@ -27,10 +24,11 @@ impl Node {
     ///
     /// The metrics are those of [`Node::metrics_text`], but with fewer labels, because a recorder
     /// never drops a series: all peers share one series, and no mailbox, group or topic is named.
-    /// Histogram samples are rounded up to their bucket's bound, and capped at the highest bound.
+    /// A histogram appears as in Prometheus' text: as the counters `NAME_bucket` and `NAME_count`, and the gauge
+    /// `NAME_sum`. A recorder's own histograms would take one sample for each call that the node has handled.
     ///
     /// The label `node` separates the nodes of one program. If a node restarts under the same name,
-    /// its counters and histograms continue, because its calls add the increase since the previous
+    /// its counters continue, because its calls add the increase since the previous
     /// one. A gauge that the node no longer has, such as that of its peers once it is alone, becomes 0,
     /// or NaN if it is a timestamp. A stopped node does not overwrite the gauges of its successor.
     ///
@@ -72,20 +70,19 @@ impl Node {
                 }
             }
         }
-        self.record_gauges(&sample, gauges);
 
-        for Histogram { name, help, bounds, values } in histograms(&sample) {
-            describe_histogram!(name, help);
-            for (labels, counts, _) in values {
-                let key = key(name, labels);
-                let histogram = with_recorder(|it| it.register_histogram(&key, &METADATA));
-                // The last bucket is unbounded, so it reuses the highest bound.
-                let bounds = bounds.iter().chain(bounds.last());
-                for (bound, samples) in bounds.zip(self.take_increases(key, &counts)) {
-                    histogram.record_many(bound.as_secs_f64(), samples as usize);
+        for histogram in histograms(&sample) {
+            for (suffix, labels, value) in histogram.series() {
+                let name = format!("{}{suffix}", histogram.name);
+                if suffix == "_sum" {
+                    gauges.insert(key(&name, labels), value);
+                } else {
+                    self.record_counter(key(&name, labels), value as u64, has_predecessor);
                 }
             }
+            describe_counter!(format!("{}_bucket", histogram.name), histogram.help);
         }
+        self.record_gauges(&sample, gauges);
     }
 
     /// An absolute value is also right for a recorder that has missed earlier calls. But a recorder
@@ -93,23 +90,20 @@ impl Node {
     fn record_counter(&self, key: Key, count: u64, has_predecessor: bool) {
         let counter = with_recorder(|it| it.register_counter(&key, &METADATA));
         if has_predecessor {
-            counter.increment(self.take_increases(key, &[count])[0]);
+            counter.increment(self.take_increase(key, count));
         } else {
             counter.absolute(count);
         }
     }
 
-    /// How much each count of a series has grown since it was last recorded.
-    fn take_increases(&self, key: Key, counts: &[u64]) -> Vec<u64> {
+    /// How much a counter has grown since it was last recorded.
+    fn take_increase(&self, key: Key, count: u64) -> u64 {
         let mut all = self.driver.counters.recorded.lock();
-        let recorded = all.entry(key).or_insert_with(|| vec![0; counts.len()]);
-        let take = |(count, recorded): (&u64, &mut u64)| {
-            // A concurrent call may have recorded a later sample.
-            let increase = count.saturating_sub(*recorded);
-            *recorded += increase;
-            increase
-        };
-        counts.iter().zip(recorded).map(take).collect()
+        let recorded = all.entry(key).or_default();
+        // A concurrent call may have recorded a later sample.
+        let increase = count.saturating_sub(*recorded);
+        *recorded += increase;
+        increase
     }
 
     fn record_gauges(&self, sample: &Sample, values: OrderedMap<Key, f64>) {

@@ -39,7 +39,7 @@ impl Node {
         for metric in metrics(&sample, &overview, MAX_NAMED_PEERS).iter().chain(&lists) {
             let _ = text.metric(metric);
         }
-        let _ = histograms(&sample).try_for_each(|histogram| text.histogram(histogram));
+        let _ = histograms(&sample).try_for_each(|histogram| text.histogram(&histogram));
         text.text
     }
 }
@@ -61,21 +61,13 @@ impl Text {
         values.iter().try_for_each(|(labels, value)| self.value(name, labels, *value))
     }
 
-    /// Writes a histogram. Prometheus buckets are cumulative, so the counts are summed up.
-    fn histogram(&mut self, Histogram { name, help, bounds, values }: Histogram) -> Result {
+    fn histogram(&mut self, histogram: &Histogram) -> Result {
+        let Histogram { name, help, .. } = histogram;
         self.describe(name, help, "histogram")?;
-        for (labels, counts, total) in values {
-            let bounds = bounds.iter().map(|bound| bound.as_secs_f64().to_string());
-            let mut sum = 0;
-            for (bound, count) in bounds.chain(["+Inf".to_owned()]).zip(counts) {
-                sum += count;
-                let labels = [&labels[..], &[("le", bound.into())]].concat();
-                self.value(&format!("{name}_bucket"), &labels, sum as f64)?;
-            }
-            self.value(&format!("{name}_sum"), &labels, total.as_secs_f64())?;
-            self.value(&format!("{name}_count"), &labels, sum as f64)?;
-        }
-        Ok(())
+        let mut series = histogram.series().into_iter();
+        series.try_for_each(|(suffix, labels, value)| {
+            self.value(&format!("{name}{suffix}"), &labels, value)
+        })
     }
 
     fn describe(&mut self, name: &str, help: &str, kind: &str) -> Result {

@@ -39,16 +39,17 @@ async fn a_port_in_use_is_an_error_that_names_it() {
 async fn an_address_that_is_not_ours_or_does_not_resolve_is_an_error() {
     let error = Node::start(settings("a@h").listen([address("no-such-host.invalid:0")])).await;
     assert!(matches!(error, Err(StartError::Unresolved { .. })));
-    let error = Node::start(settings("a@h").listen([address("192.0.2.1:0")])).await;
+    let error = Node::start(settings("a@h").listen([address("192.0.2.1:0")]).insecure()).await;
     assert!(matches!(error, Err(StartError::Bind { .. })));
 }
 
 #[tokio::test]
 async fn a_node_on_a_wildcard_address_advertises_its_host_or_the_configured_address() {
     let everywhere = || [address("0.0.0.0:0")];
-    let by_name = Node::start(settings("a@127.0.0.1").listen(everywhere())).await.unwrap();
+    let by_name =
+        Node::start(settings("a@127.0.0.1").listen(everywhere()).insecure()).await.unwrap();
     assert!(by_name.spec().addresses()[0].to_string().starts_with("127.0.0.1:"));
-    let told = settings("a@h").listen(everywhere()).advertise([address("10.1.2.3:77")]);
+    let told = settings("a@h").listen(everywhere()).insecure().advertise([address("10.1.2.3:77")]);
     let told = Node::start(told).await.unwrap();
     assert_eq!(told.spec().addresses(), [address("10.1.2.3:77")]);
 }

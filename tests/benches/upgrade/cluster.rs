@@ -28,9 +28,18 @@ pub(crate) enum Overlay {
     Hyparview,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Security {
+    /// A secret, with the default encryption of each build.
+    Secret,
+    /// No secret, and the changelog's upgrade step for such a cluster.
+    Open,
+}
+
 pub(crate) struct Cluster {
     old_program: PathBuf,
     overlay: Overlay,
+    security: Security,
     directory: PathBuf,
     /// For each node, a UDP socket with the number of its TCP port. It keeps a concurrent run from
     /// taking that port while the node is down.
@@ -64,6 +73,7 @@ impl Cluster {
     pub(crate) fn run(
         old_program: &Path,
         overlay: Overlay,
+        security: Security,
         nodes: usize,
         steps: impl FnOnce(&mut Self) -> Outcome,
     ) -> Outcome {
@@ -71,6 +81,7 @@ impl Cluster {
         let mut cluster = Self {
             old_program: old_program.to_owned(),
             overlay,
+            security,
             directory: directory.path().to_owned(),
             ports: reserve_ports(nodes)?,
             starts: vec![0; nodes],
@@ -101,6 +112,11 @@ impl Cluster {
         let log = File::options().create(true).append(true).open(self.log_path(node))?;
         let process = Command::new(program)
             .args(["node", &serde_json::to_string(&launch)?])
+            .env_clear()
+            .envs(
+                env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("PARTISAN_")),
+            )
+            .envs((self.security == Security::Open).then_some(("PARTISAN_INSECURE", "true")))
             .stdin(Stdio::piped())
             .stderr(log)
             .spawn()?;
@@ -197,13 +213,14 @@ impl Cluster {
             format!("listen = ['{}']", self.ports[node].local_addr()?),
             format!("state_dir = {state_dir}"),
             format!("config.cluster = 'upgrade-{}'", process::id()),
-            "config.secret = 'the secret of the rolling upgrade'".into(),
-            "tls.encryption = 'required'".into(),
             format!("leases.voters = {voters:?}"),
             // Each start of a voter takes this long.
             "leases.length = '4s'".into(),
             self.overlay.setting().into(),
         ];
+        if self.security == Security::Secret {
+            lines.push("config.secret = 'the secret of the rolling upgrade'".into());
+        }
         // A restarted node has no contacts but those that the other build has stored.
         if node > 0 && restarts == 0 {
             lines.push(format!("join = ['{}']", self.ports[0].local_addr()?));

@@ -19,7 +19,7 @@ use std::time::Instant;
 
 use clap::{Parser, Subcommand};
 
-use crate::cluster::{Cluster, Overlay};
+use crate::cluster::{Cluster, Overlay, Security};
 use crate::journal::Side;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -67,15 +67,20 @@ fn run(options: Options) -> Outcome {
         show_refusal(&old, Side::Old, Side::New)?;
         return show_refusal(&old, Side::New, Side::Old);
     }
-    let all = vec![Overlay::Mesh, Overlay::Hyparview];
-    let overlays = options.overlay.map_or(all, |overlay| vec![overlay]);
-    overlays.into_iter().try_for_each(|overlay| upgrade_and_roll_back(&old, overlay))
+    let all = [
+        (Overlay::Mesh, Security::Secret),
+        (Overlay::Hyparview, Security::Secret),
+        (Overlay::Mesh, Security::Open),
+    ];
+    let mut chosen =
+        all.into_iter().filter(|(it, _)| options.overlay.is_none_or(|only| only == *it));
+    chosen.try_for_each(|(overlay, security)| upgrade_and_roll_back(&old, overlay, security))
 }
 
-fn upgrade_and_roll_back(old: &Path, overlay: Overlay) -> Outcome {
+fn upgrade_and_roll_back(old: &Path, overlay: Overlay, security: Security) -> Outcome {
     let nodes = 0..overlay.nodes();
-    println!("=== {overlay:?}, {} nodes", nodes.len());
-    Cluster::run(old, overlay, nodes.len(), |cluster| {
+    println!("=== {overlay:?}, {security:?}, {} nodes", nodes.len());
+    Cluster::run(old, overlay, security, nodes.len(), |cluster| {
         let began = Instant::now();
         let report = |step: &str| println!("{:5.1} s  {step}", began.elapsed().as_secs_f64());
         for node in nodes.clone() {
@@ -102,7 +107,7 @@ fn upgrade_and_roll_back(old: &Path, overlay: Overlay) -> Outcome {
 
 fn show_refusal(old: &Path, dialer: Side, listener: Side) -> Outcome {
     println!("=== The {dialer} build dials the {listener} build");
-    Cluster::run(old, Overlay::Mesh, 2, |cluster| {
+    Cluster::run(old, Overlay::Mesh, Security::Secret, 2, |cluster| {
         cluster.start(0, listener)?;
         cluster.start(1, dialer)?;
         let refusal = cluster.await_refusal();

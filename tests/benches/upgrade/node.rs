@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{io, process, thread};
 
-use partisan_tokio::{Service, ServiceOptions, Settings};
+use partisan_tokio::{Service, ServiceOptions};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
@@ -53,9 +53,9 @@ fn watch_standard_input() -> oneshot::Receiver<()> {
 
 async fn serve(launch: &Launch, stop: oneshot::Receiver<()>) -> Outcome {
     let journal = Writer::open(&launch.journal, launch.incarnation)?;
-    // Unlike `from_env`, these options ignore the caller's `PARTISAN_` variables.
-    let settings = Settings::new(name(launch.incarnation.node).parse()?);
-    let service = Service::start(ServiceOptions::from(settings).toml(&launch.settings)).await?;
+    let name = format!("name = '{}'", name(launch.incarnation.node));
+    let options = ServiceOptions::from_env().toml(name).toml(&launch.settings);
+    let service = Service::start(options).await?;
     if let Some(recovered) = service.node().recovered() {
         return Err(format!("the stored state is unusable: {}", recovered.error).into());
     }

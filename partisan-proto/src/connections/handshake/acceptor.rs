@@ -78,6 +78,7 @@ impl Handshake {
         let prover = identity.prover(cx.config, self.auth);
         check_tls(&prover, ours)?;
         self.auth.secret = prover.check(proof, Role::Connector, theirs, ours)?;
+        self.voucher = identity.prover(cx.config, self.auth).voucher(theirs, ours);
 
         // This node and the session may have changed since the hello arrived.
         check_local_incarnation(cx, ours)?;

@@ -123,6 +123,7 @@ impl Handshake {
     ) -> Result<Progress, Abort> {
         let prover = identity.prover(cx.config, self.auth);
         self.auth.secret = prover.check(accept.proof, Role::Acceptor, ours, theirs)?;
+        self.voucher = identity.prover(cx.config, self.auth).voucher(theirs, ours);
         check_local_incarnation(cx, ours)?;
 
         let slot = self.dialed_slot(contact.as_deref_mut(), theirs)?;

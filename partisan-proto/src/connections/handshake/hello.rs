@@ -14,8 +14,8 @@ use crate::types::{
     ChannelId, Epoch, Incarnation, Instance, Misbehaviour, NodeId, NodeSpec, Nonces, Refusal, Seed,
 };
 use crate::wire::{
-    BASELINE_FEATURES, FEATURE_BROADCAST_BATCHES, FEATURE_FETCH, FEATURE_ON_DEMAND, FEATURE_TLS,
-    Hello, Role, VersionRange,
+    BASELINE_FEATURES, FEATURE_BROADCAST_BATCHES, FEATURE_FETCH, FEATURE_ON_DEMAND,
+    FEATURE_SECRET_PROOFS, FEATURE_TLS, Hello, Role, VersionRange,
 };
 
 /// What all handshakes of a node share: the source of its hellos and proofs.
@@ -24,6 +24,8 @@ pub(crate) struct Identity {
     nonces: Nonces,
     /// The TLS settings, or `None` if the driver does not support TLS.
     encryption: Option<Arc<Encryption>>,
+    /// Whether the secrets have changed, and were not proved on the open connections yet.
+    pub(crate) has_new_secrets: bool,
     pub(crate) departure: Departure,
     pub(crate) discovery: DiscoveryFlag,
 }
@@ -59,6 +61,7 @@ impl Identity {
         Self {
             nonces: Nonces::new(seed),
             encryption: None,
+            has_new_secrets: false,
             departure: Departure::default(),
             discovery: DiscoveryFlag::default(),
         }
@@ -83,6 +86,11 @@ impl Identity {
         Prover { config, encryption: self.encryption.as_deref(), auth }
     }
 
+    /// Returns a prover that belongs to no handshake.
+    pub(in crate::connections) fn keys<'a>(&'a self, config: &'a Config) -> Prover<'a> {
+        self.prover(config, AuthState::default())
+    }
+
     pub(super) fn hello(&mut self, cx: &Context<'_>, role: Role, of: &HelloOptions) -> Hello {
         let Context { me, config, .. } = cx;
         // Cannot fail: a channel id always comes from this configuration, and the membership channel
@@ -94,6 +102,7 @@ impl Identity {
             versions: VersionRange::OURS,
             features: BASELINE_FEATURES
                 | FEATURE_FETCH
+                | FEATURE_SECRET_PROOFS
                 | u64::from(of.dial_kind)
                 | self.discovery.features(cx)
                 | if config.on_demand.enabled { FEATURE_ON_DEMAND } else { 0 }

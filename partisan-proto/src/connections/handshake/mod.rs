@@ -45,7 +45,7 @@ use self::hello::slot_of;
 use super::Slot;
 use super::contacts::ContactDial;
 use super::peers::Peers;
-use super::proof::{AuthState, Prover};
+use super::proof::{AuthState, Prover, Voucher};
 use super::session::NewSession;
 use super::table::Origin;
 use crate::interface::{Change, Context, Notification, TlsBinding};
@@ -64,6 +64,8 @@ pub(crate) struct Handshake {
     origin: Origin,
     step: Step,
     auth: AuthState,
+    /// Set when the peer's proof has passed the check, until the table takes it.
+    pub(super) voucher: Option<Voucher>,
     /// When this node sent its hello, until the peer responds.
     hello_sent_at: Option<Instant>,
     /// The hello's round-trip time. It is used as a sample only once the peer is authenticated.
@@ -132,6 +134,7 @@ impl Handshake {
             origin,
             step,
             auth: AuthState::default(),
+            voucher: None,
             hello_sent_at: None,
             round_trip: Duration::ZERO,
             dialed: None,

@@ -36,21 +36,23 @@ impl Connections {
         source: Source,
         frame: Frame,
     ) -> Option<(Source, Frame)> {
-        let engine = &mut self.engine;
         let id = source.connection;
         match frame {
             Frame::Control(ControlMessage::Ping { id: ping }) => {
-                engine.table.open_mut(id)?.on_ping(cx, id, ping);
+                self.engine.table.open_mut(id)?.on_ping(cx, id, ping);
             }
-            Frame::Control(ControlMessage::Pong { id: ping }) => engine.on_pong(cx, id, ping),
+            Frame::Control(ControlMessage::Pong { id: ping }) => self.engine.on_pong(cx, id, ping),
             // Only a driver can check certificates.
             Frame::Control(ControlMessage::Certificate(_)) => {}
+            Frame::Control(message) if self.is_secret_proofs(id, &message) => {
+                self.on_secret_proofs(cx, id, message);
+            }
 
             // The acceptor considers the connection open once it has sent `Accept`, but the
             // connector may still refuse that `Accept`.
             Frame::Refuse(refuse) if !id.is_dialled() => {
-                engine.table.counters.refused_by_peer += 1;
-                engine.abort(cx, id, CloseReason::Refused(refuse.refusal));
+                self.engine.table.counters.refused_by_peer += 1;
+                self.engine.abort(cx, id, CloseReason::Refused(refuse.refusal));
             }
             Frame::Hello(_) | Frame::Refuse(_) => {
                 self.misbehaved(cx, id, Misbehaviour::HandshakeTwice);
@@ -64,7 +66,7 @@ impl Connections {
 
             Frame::Control(ControlMessage::Goodbye(goodbye)) => {
                 let timeout = cx.config.connections.handshake_timeout;
-                engine.drain_session(cx, source.peer.node, close_reason(goodbye), timeout);
+                self.engine.drain_session(cx, source.peer.node, close_reason(goodbye), timeout);
             }
             frame => return Some((source, frame)),
         }

@@ -101,7 +101,12 @@ impl Connections {
         let origin = handshake.origin();
         let contact = engine.contacts.dialed_by(origin);
 
-        match handshake.advance(cx, &mut self.identity, &engine.peers, contact, frame) {
+        let progress = handshake.advance(cx, &mut self.identity, &engine.peers, contact, frame);
+        if let Some(voucher) = handshake.voucher.take() {
+            engine.table.vouchers.insert(id, voucher);
+        }
+
+        match progress {
             Ok(Progress::Pending) => {}
             Ok(Progress::Confirmed { node, known }) => {
                 if engine.wins_simultaneous_dial(cx, node) {

@@ -4,6 +4,7 @@
 mod frames;
 mod handshakes;
 mod on_demand;
+mod secrets;
 
 use super::handshake::claims::{CLAIMS_LANE, OUTDATED_LANE};
 use super::liveness::{self, OpenConnection};
@@ -98,6 +99,7 @@ impl Connections {
             }
             Timer::Dial(node, channel, lane) => engine.dial(cx, Slot { node, channel, lane }),
             Timer::DialContact(number) => engine.dial_contact(cx, ContactId(number)),
+            Timer::Secrets => self.on_secrets_timer(cx),
             Timer::EndWait => awaited::on_timer(cx),
 
             // The peer has not closed its connections in time after a goodbye.

@@ -21,8 +21,10 @@ use super::handshake::Handshake;
 use super::info::Counts;
 use super::liveness::OpenConnection;
 use super::pending::Pending;
+use super::proof::Voucher;
 use crate::interface::{Action, ContactId, Context, Notification, Timer};
 use crate::types::log::debug;
+use crate::types::ordered::OrderedMap;
 use crate::types::planted::Bug;
 use crate::types::{Address, CloseReason, ConnectionId, NodeId, OpenError};
 
@@ -41,6 +43,8 @@ pub(crate) struct Table {
     /// How many connections this node has dialed. The next one gets this number.
     dialed: u64,
     pub(super) counters: Counts,
+    /// For each connection that a secret has authenticated.
+    pub(super) vouchers: OrderedMap<ConnectionId, Voucher>,
 }
 
 #[derive(Debug)]
@@ -194,6 +198,7 @@ impl Table {
     pub(crate) fn remove(&mut self, cx: &mut Context<'_>, id: ConnectionId) -> Option<Stage> {
         let Connection { stage, .. } = self.connections.remove(&id)?;
         self.pending.remove(id);
+        self.vouchers.remove(&id);
 
         let timer = match stage {
             Stage::Open(_) => Timer::KeepAlive(id),

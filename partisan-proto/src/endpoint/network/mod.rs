@@ -212,7 +212,8 @@ impl Network {
             seed
         };
         let since_1970 = self.now.since(Instant::ZERO);
-        EndpointOptions::new(name, vec![Self::address(index)], since_1970, entropy)
+        let options = EndpointOptions::new(name, vec![Self::address(index)], since_1970, entropy);
+        EndpointOptions { is_simulated: true, ..options }
     }
 
     fn sockets_of(&self, index: usize) -> Vec<SocketId> {

@@ -1,6 +1,7 @@
 //! Tests of shared secrets and TLS.
 
 use super::*;
+use crate::types::ConfigError;
 
 fn with_secret(options: &mut EndpointOptions, encryption: EncryptionMode) {
     options.config.secret = Some(Secret("a secret of the cluster".into()));
@@ -33,6 +34,47 @@ fn a_changed_secret_admits_the_nodes_that_have_it() {
     assert_eq!(net[0].node().members().len(), 2);
 
     assert_eq!(cluster(1, |_, _| {})[0].change_secret(new, None), Err(SecretError::NoSecret));
+}
+
+#[test]
+fn an_endpoint_beyond_loopback_needs_a_secret_or_the_opt_out() {
+    let start = |change: fn(&mut EndpointOptions)| {
+        let addresses = vec!["192.0.2.1:9000".parse().unwrap()];
+        let mut options = EndpointOptions::new("a".parse().unwrap(), addresses, SECOND, || [7; 32]);
+        change(&mut options);
+        Endpoint::start(Instant::ZERO, options).map(|endpoint| endpoint.requires_encryption)
+    };
+    assert!(matches!(start(|_| {}), Err(StartError::Config(ConfigError::Open { .. }))));
+    assert_eq!(start(|options| options.insecure = true), Ok(false));
+    assert_eq!(start(|options| with_secret(options, EncryptionMode::Off)), Ok(false));
+    let by_default = if cfg!(feature = "tls") { Ok(true) } else { Err(StartError::CannotEncrypt) };
+    assert_eq!(start(|options| with_secret(options, EncryptionMode::default())), by_default);
+}
+
+/// Node 2 misses the rotation. The others take each step at once, or long after each other.
+#[test]
+fn a_rotation_keeps_the_connections_of_its_nodes_and_ends_the_others() {
+    for pause in [Duration::ZERO, 20 * SECOND] {
+        let mut net = cluster(3, |_, options| with_secret(options, EncryptionMode::Off));
+        let lanes = |net: &Network, peer: usize| {
+            let all = net[0].node().connections().into_iter();
+            Vec::from_iter(all.filter(|it| it.peer == net[peer].id()).map(|it| it.connection))
+        };
+        let before = [1, 2].map(|peer| lanes(&net, peer));
+        let old = net[0].node().config().secret.clone();
+
+        for previous in [old, None] {
+            assert_eq!([1, 2].map(|peer| lanes(&net, peer)), before);
+            for index in [0, 1] {
+                let new = Secret("another secret of the cluster".into());
+                net[index].change_secret(new, previous.clone()).unwrap();
+                net.run_for(pause);
+            }
+        }
+        net.run_for(Config::default().connections.handshake_timeout + SECOND);
+        assert_eq!([1, 2].map(|peer| lanes(&net, peer)), [before[0].clone(), Vec::new()]);
+        assert!(net[2].node().connections().is_empty());
+    }
 }
 
 #[cfg(feature = "tls")]

@@ -179,6 +179,10 @@ pub(crate) struct NodeArguments {
     /// secret one node at a time.
     #[arg(long, value_name = "FILE")]
     pub(crate) previous_secret_file: Option<PathBuf>,
+    /// Listen beyond loopback without a secret. Anybody who reaches the node can then join the cluster and
+    /// control its nodes.
+    #[arg(long)]
+    pub(crate) insecure: bool,
     /// Serve `partisan ctl` on this Unix socket. The node creates it, and removes it when it stops.
     #[arg(long, value_name = "SOCKET")]
     pub(crate) control: Option<PathBuf>,
@@ -190,6 +194,9 @@ pub(crate) struct NodeArguments {
     /// addresses and the node's own host names; may be repeated. Other names are refused.
     #[arg(long = "http-host", value_delimiter = ',', value_name = "NAME")]
     pub(crate) http_hosts: Vec<String>,
+    /// Show the live page to other machines too. It lists server keys, and the names of topics and groups.
+    #[arg(long)]
+    pub(crate) http_public_page: bool,
     /// The output format: human-readable text, or one JSON object per line with a UTC timestamp
     /// [default: text].
     #[arg(long, value_enum, value_name = "FORMAT")]
@@ -469,6 +476,12 @@ pub(crate) struct ErlangArguments {
     /// Also admit peers without a key, as `anonymous` in `peer_auth_methods` does.
     #[arg(long, requires = "keys")]
     pub(crate) allow_anonymous: bool,
+    /// Listen beyond loopback although peers need neither a key nor a certificate.
+    #[arg(long)]
+    pub(crate) insecure: bool,
+    /// Use files with keys that every user of this machine can read or write.
+    #[arg(long)]
+    pub(crate) allow_open_secret_files: bool,
 }
 
 /// The Erlang membership managers that this library supports.

@@ -10,7 +10,7 @@ use partisan_tokio::erlang::{
     Settings, StartError, Term, TlsFiles,
 };
 use partisan_tokio::program::Signals;
-use partisan_tokio::program::harmless;
+use partisan_tokio::program::{harmless, open_file_error};
 
 use crate::arguments::{ErlangArguments, ErlangManager, LogFormat};
 use crate::failure::Failure;
@@ -31,7 +31,13 @@ pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let node = Node::start(settings(&arguments)?).await.map_err(|error| {
         let text = format!("the node cannot start: {error}");
-        let is_usage_error = matches!(error, StartError::Spec(_));
+        let is_usage_error = matches!(
+            error,
+            StartError::Spec(_)
+                | StartError::Open { .. }
+                | StartError::InsecureBesideKeys
+                | StartError::OpenKeyFile(_)
+        );
         if is_usage_error { Failure::usage(text) } else { Failure::failed(text) }
     })?;
     let mailbox = node.register(&arguments.register).await;
@@ -80,6 +86,8 @@ fn settings(arguments: &ErlangArguments) -> Result<Settings, Failure> {
     });
     settings.advertise.clone_from(&arguments.advertise);
     settings.channels.clone_from(&arguments.channels);
+    settings.insecure = arguments.insecure;
+    settings.allow_open_secret_files = arguments.allow_open_secret_files;
 
     let files = arguments.certificate.as_ref().zip(arguments.key.as_ref());
     settings.tls = files.map(|(certificate, key)| {
@@ -96,6 +104,13 @@ fn settings(arguments: &ErlangArguments) -> Result<Settings, Failure> {
 }
 
 fn authentication(arguments: &ErlangArguments) -> Result<Option<Authentication>, Failure> {
+    let mut files = arguments.secret_file.iter().chain(&arguments.keyring_file);
+    if let Some(error) =
+        files.find_map(|file| open_file_error(file)).filter(|_| !arguments.allow_open_secret_files)
+    {
+        return Err(Failure::usage(format!("{error}, or pass --allow-open-secret-files")));
+    }
+
     let keys = match (&arguments.secret_file, &arguments.keyring_file[..]) {
         (Some(file), _) => Authentication::secret(read_key(file)?),
         (None, []) => return Ok(None),
@@ -279,7 +294,7 @@ mod tests {
     fn key_files_may_be_text_or_binary() {
         let folder = tempfile::tempdir().unwrap();
         let file = |name: &str, bytes: &[u8]| {
-            std::fs::write(folder.path().join(name), bytes).unwrap();
+            partisan_test_features::write_private(folder.path().join(name), bytes);
             folder.path().join(name).display().to_string()
         };
         let bytes = [255, b'\n'].repeat(8);

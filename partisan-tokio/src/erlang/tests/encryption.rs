@@ -24,7 +24,7 @@ fn files(folder: &Path, authority: &Authority) -> TlsFiles {
     let certificate = CertificateParams::default().signed_by(&key, authority).unwrap();
     let files = TlsFiles::new(folder.join("node.pem"), folder.join("node.key"));
     write(&files.certificate, certificate.pem()).unwrap();
-    write(&files.key, key.serialize_pem()).unwrap();
+    partisan_test_features::write_private(&files.key, key.serialize_pem());
     files
 }
 

@@ -34,6 +34,28 @@ async fn one_port_serves_native_and_erlang_peers() {
     assert!(matches!(stopped, StartError::NativeStopped));
 }
 
+#[tokio::test]
+async fn a_member_beyond_loopback_needs_keys_or_an_opt_out_of_its_own() {
+    let mut secured = crate::Settings::new("alice@127.0.0.1".parse().unwrap());
+    secured.advertise = vec!["192.0.2.1:9000".parse().unwrap()];
+    secured.config.secret = Some(crate::settings::Secret("the secret of the native nodes".into()));
+    let alice = crate::Node::start(secured).await.unwrap();
+
+    let keys = Authentication::secret([7; 16]).unwrap();
+    let start = async |authentication, insecure| {
+        let mut settings = Settings { insecure, ..Settings::new("alice@127.0.0.1") };
+        settings.config.authentication = authentication;
+        Node::start_beside(&alice, settings).await?.shutdown().await;
+        Ok(())
+    };
+    for open in [None, Some(keys.clone().or_anonymous())] {
+        assert!(matches!(start(open.clone(), false).await, Err(StartError::Open { .. })));
+        start(open, true).await.unwrap();
+    }
+    assert!(matches!(start(Some(keys.clone()), true).await, Err(StartError::InsecureBesideKeys)));
+    start(Some(keys), false).await.unwrap();
+}
+
 /// Erlang nodes may send before the acceptor's hello, and their bytes may arrive one at a time.
 async fn greets_a_peer_that_speaks_first(member: &Node) {
     let mut stream = TcpStream::connect(member.address()).await.unwrap();

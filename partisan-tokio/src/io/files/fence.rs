@@ -10,7 +10,6 @@ use super::claim::Claim;
 use super::disk::Disk;
 use super::store::replace;
 use super::worker::FileWorker;
-use crate::types::error::NoThread;
 
 /// One voter's stored token. The file holds it as text, with its bitwise complement as a checksum.
 #[derive(Clone, Debug)]
@@ -37,29 +36,27 @@ impl FenceFile {
     /// Returns the token, or `None` if the file is missing or corrupt.
     ///
     /// # Errors
-    /// If the file could not be looked at. Its token must not count as lost then.
-    pub(crate) async fn load(&self) -> Result<Option<u64>, NoThread> {
+    /// If the file cannot be read. Its token must not count as lost then.
+    pub(crate) async fn load(&self) -> io::Result<Option<u64>> {
         let path = self.path.clone();
-        let read = match self.perform(move |disk| disk.read_now(&path)).await {
-            Ok(bytes) => Ok(bytes),
-            Err(error) => match error.downcast::<NoThread>() {
-                Ok(no_thread) => return Err(no_thread),
-                Err(error) => Err(error.kind()),
-            },
-        };
-        let token = read.as_deref().ok().and_then(parse);
-        if token.is_none() && read != Err(io::ErrorKind::NotFound) {
+        let bytes = self.perform(move |disk| read(disk, &path)).await?;
+        let token = bytes.as_deref().and_then(parse);
+        if token.is_none() && bytes.is_some() {
             let file = self.path.display();
             tracing::warn!(%file, "the stored fencing token is unusable; asking the other voters");
         }
         Ok(token)
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Raises the stored token to at least `token`, and returns once that is durable.
     pub(crate) async fn raise(self, token: u64) -> io::Result<()> {
         let path = self.path.clone();
         let write = move |disk: &Disk| {
-            let stored = disk.read_now(&path).ok().as_deref().and_then(parse);
+            let stored = read(disk, &path)?.as_deref().and_then(parse);
             let token = token.max(stored.unwrap_or(0));
             let text = format!("{token} {}\n", !token);
             replace(&path, disk, text.as_bytes())
@@ -86,6 +83,14 @@ impl FenceFile {
     }
 }
 
+/// Returns `None` if the file is missing.
+fn read(disk: &Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match disk.read_now(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
 fn parse(bytes: &[u8]) -> Option<u64> {
     let (token, complement) = str::from_utf8(bytes).ok()?.trim().split_once(' ')?;
     token.parse().ok().filter(|token: &u64| complement.parse() == Ok(!token))
@@ -109,17 +114,17 @@ mod tests {
             Path::new("state"),
             node,
         );
-        assert_eq!(file.load().await, Ok(None));
+        assert_eq!(file.load().await.unwrap(), None);
 
         for token in [7, 3] {
             file.clone().raise(token).await.unwrap();
-            assert_eq!(file.load().await, Ok(Some(7)));
+            assert_eq!(file.load().await.unwrap(), Some(7));
         }
 
         // The second number is the bitwise complement of the token.
         assert_eq!(disk.read(&file.path).await.unwrap(), b"7 18446744073709551608\n");
         disk.write(&file.path, "6 18446744073709551608\n").await.unwrap();
-        assert_eq!(file.load().await, Ok(None));
+        assert_eq!(file.load().await.unwrap(), None);
     }
 
     #[tokio::test]

@@ -40,14 +40,8 @@ use crate::types::error::StartError;
 ///
 /// # Warnings
 ///
-/// At its start, a node warns about these insecure settings:
-///
-/// | Settings | Risk |
-/// |---|---|
-/// | Neither a secret nor a CA is in use, and the node listens beyond loopback. | Anyone can join. |
-/// | `certificate` or `authority` is set, with `encryption = "off"`. | The certificates are unused, and nothing is encrypted. |
-/// | `certificate` is set without `authority`. | The node verifies no certificates. Without a secret, it does not encrypt either. |
-/// | `revocation_list` is set, with a secret and `"preferred"`. | A revoked node that knows the secret can reconnect without encryption. |
+/// At its start, a node with a secret warns if `certificate` is set without `authority`, because it verifies no
+/// certificates then.
 ///
 /// While it runs, it warns about its certificate and files:
 ///
@@ -90,10 +84,9 @@ use crate::types::error::StartError;
 ///
 /// # Removing an authority
 ///
-/// **A node keeps trusting a removed CA if the new file does not cover its own certificate**,
-/// because applying that file could cause an outage. It keeps the whole old file, so nodes of the
-/// old CA can still join, and it warns. That ends when you give the node a certificate from a CA in
-/// the new file. Until then it cannot restart.
+/// A CA that is removed from `authority` admits no connection from the next reload on. If the node's own
+/// certificate is from that CA, the node warns, and is not [healthy](crate::Node::health) until you replace the
+/// certificate. It cannot restart meanwhile. An empty or damaged file changes nothing.
 ///
 /// # Where warnings appear
 ///
@@ -176,15 +169,17 @@ impl Default for TlsConfig {
 /// Whether connections are encrypted. Only nodes with a secret or an authority encrypt at all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum EncryptionMode {
     /// The node refuses peers that do not encrypt.
     Required,
-    /// The node encrypts if the peer does too. With a CA and no
-    /// secret, this is the same as `Required`.
-    #[default]
+    /// The node encrypts if the peer does too. With a CA, this is the same as `Required`.
     Preferred,
-    /// The node does not encrypt.
+    /// The node does not encrypt. This is an error beside a CA.
     Off,
+    /// `Required` if the node has a secret or a CA, and otherwise `Off`.
+    #[default]
+    Auto,
 }
 
 impl TlsConfig {
@@ -221,6 +216,11 @@ impl TlsConfig {
         (has_secret || self.authority.is_some()) && self.encryption != EncryptionMode::Off
     }
 
+    /// Whether a node that encrypts refuses the peers that do not.
+    pub(super) fn is_required(&self) -> bool {
+        self.encryption != EncryptionMode::Preferred || self.authority.is_some()
+    }
+
     /// Checks that the settings are consistent.
     pub(crate) fn validate(&self, has_secret: bool) -> Result<(), StartError> {
         if self.reload_interval.is_zero() {
@@ -240,6 +240,14 @@ impl TlsConfig {
             }
             (_, _, None) if self.revocation_list.is_some() => {
                 "`tls.revocation_list` is set without `tls.authority`; set both, or neither"
+            }
+            (Some(_), _, None) if !has_secret => {
+                "`tls.certificate` is set with neither `tls.authority` nor a secret, so anybody could join; \
+                 set one of them"
+            }
+            (_, _, Some(_)) if self.encryption == EncryptionMode::Off => {
+                "`tls.authority` is set, but `tls.encryption` is \"off\", so no certificate would be checked; \
+                 remove one of them"
             }
             (_, _, None) if is_required && !has_secret => {
                 "`tls.encryption` is \"required\", and there is neither a secret nor `tls.authority`; \

@@ -34,6 +34,8 @@ pub(super) struct Identity {
     pub(super) validity: Option<RangeInclusive<u64>>,
     /// Whether the node's own CRLs revoke its certificate.
     pub(super) is_revoked: bool,
+    /// Whether the CA of its certificate has been removed from `authority`.
+    pub(super) is_uncovered: bool,
     /// `None` if the node does not verify certificates.
     pub(super) trust: Option<Arc<Trust>>,
     /// A warning for each item in the files that is ignored.
@@ -45,7 +47,14 @@ impl Identity {
     pub(super) fn anonymous(provider: &CryptoProvider) -> Result<Self, StartError> {
         let own = anonymous_key(provider);
         let own = own.map_err(|error| StartError::NoTlsKey { error: error.to_string() })?;
-        Ok(Self { own, validity: None, is_revoked: false, trust: None, unused: Vec::new() })
+        Ok(Self {
+            own,
+            validity: None,
+            is_revoked: false,
+            is_uncovered: false,
+            trust: None,
+            unused: Vec::new(),
+        })
     }
 
     /// Loads the identity from `files`. Fails if they are inconsistent, or if peers with the same
@@ -53,7 +62,7 @@ impl Identity {
     ///
     /// A CRL that revokes this node is accepted, because it may revoke other nodes too. So is an
     /// unusable CRL file that is unchanged from `in_use`, because it must not block a new
-    /// certificate or CA.
+    /// certificate or CA. Neither must the certificate in use block the removal of a CA.
     pub(super) fn new(
         files: &Files,
         in_use: Option<&Files>,
@@ -73,7 +82,14 @@ impl Identity {
             let own = Arc::clone(&own);
             let validity = periods.next();
             let unused = bounded(unused);
-            return Ok(Self { own, validity, is_revoked: false, trust: None, unused });
+            return Ok(Self {
+                own,
+                validity,
+                is_revoked: false,
+                is_uncovered: false,
+                trust: None,
+                unused,
+            });
         };
 
         let check = |trust: &Trust, usage| {
@@ -84,10 +100,13 @@ impl Identity {
         // A node both accepts and dials, so its certificate must be valid for both roles. The CRLs
         // are not loaded yet, so a revocation does not fail this check.
         let earliest_expiry = check(&trust, KeyUsage::server_auth())
-            .and_then(|_| check(&trust, KeyUsage::client_auth()))
-            .map_err(|error| {
-                files.certificate.unusable(explain_rejection(error, &own.cert, &certificates, name))
-            })?;
+            .and_then(|_| check(&trust, KeyUsage::client_auth()));
+        if let Err(error) = earliest_expiry
+            && in_use.is_none_or(|old| old.certificate != files.certificate)
+        {
+            let why = explain_rejection(error, &own.cert, &certificates, name);
+            return Err(files.certificate.unusable(why));
+        }
 
         // Load the CRLs, and warn about each authority that cannot be used.
         let authorities = &read_all(&certificates);
@@ -109,12 +128,14 @@ impl Identity {
 
         // Check again, now with the CRLs.
         let is_revoked = check(&trust, KeyUsage::server_auth()) == Err(TlsError::Revoked);
-        let validity = periods.find(|period| *period.end() == earliest_expiry);
+        let validity =
+            periods.find(|period| earliest_expiry.ok().is_none_or(|it| *period.end() == it));
         let unused = bounded(unused);
         Ok(Self {
             own: Arc::clone(&own),
             validity,
             is_revoked,
+            is_uncovered: earliest_expiry == Err(TlsError::UnknownAuthority),
             trust: Some(Arc::new(trust)),
             unused,
         })

@@ -20,6 +20,7 @@ pub use config::{EncryptionMode, TlsConfig};
 pub(crate) use renewal::renew;
 pub(crate) use session::{Encrypted, Tls, close_reason};
 pub use status::CertificateStatus;
+pub(crate) use status::UNCOVERED;
 pub(crate) use validity::{Renewal, Session};
 
 use std::sync::Arc;
@@ -46,7 +47,7 @@ pub(crate) async fn prepare(
         return Ok(None);
     }
 
-    let required = tls.encryption == EncryptionMode::Required || !has_secret;
+    let required = tls.is_required();
     let secrets = config.secret.iter().chain(&config.previous_secret).cloned().collect();
     let keys = secret::stretch_all(secrets, config.cluster.clone()).await;
     let keys = keys.map_err(StartError::NoThread)?.ok_or(StartError::NoSecretKeys)?;

@@ -70,8 +70,7 @@ impl Tls {
         }
         format!(
             "the new `tls.authority` is not applied, so the old CA is still trusted and its nodes \
-             can still join. That ends when the file is valid and this node has a certificate from \
-             a CA in it. With the new file: {error}"
+             can still join. With the new file: {error}"
         )
     }
 

@@ -4,7 +4,6 @@ use partisan_proto::config::{Encryption, Secret, StretchedKey};
 use partisan_proto::driver::tls::stretch;
 use partisan_proto::types::{ClusterName, ConfigError};
 
-use super::config::EncryptionMode;
 use super::session::Tls;
 use crate::io::blocking::run_on_pool;
 use crate::types::error::NoThread;
@@ -46,8 +45,7 @@ impl NewSecrets {
     ) -> Result<(), ConfigError> {
         core.change_secrets(Some(self.secret), self.previous)?;
         if let Some(tls) = tls {
-            let required = tls.config.encryption == EncryptionMode::Required;
-            core.encrypt(Encryption::new(required, self.keys));
+            core.encrypt(Encryption::new(tls.config.is_required(), self.keys));
         }
         Ok(())
     }

@@ -7,6 +7,8 @@ use rustls::pki_types::UnixTime;
 
 use super::session::Tls;
 
+pub(crate) const UNCOVERED: &str = "this node's certificate is not from a CA in `tls.authority`, so other nodes refuse it; issue a new one";
+
 const DAY: u64 = 24 * 60 * 60;
 /// How long before the expiry the first warning may come at the earliest, in seconds.
 const MAX_NOTICE: u64 = 30 * DAY;
@@ -22,6 +24,8 @@ pub struct CertificateStatus {
     pub expires: SystemTime,
     /// Whether the files have changed but cannot be used, so that the previous ones stay in use.
     pub renewal_failed: bool,
+    /// Whether `tls.authority` has the CA of the certificate.
+    pub is_covered: bool,
     /// The current problems, each with advice on how to fix it. Empty if there are none.
     pub warnings: Vec<String>,
 }
@@ -33,6 +37,7 @@ pub(super) enum Problem {
     ExpiresSoon(u32),
     Expired,
     Revoked,
+    Uncovered,
     NotRenewed(String),
     StaleList,
     Unused(String),
@@ -46,6 +51,7 @@ impl Tls {
         Some(CertificateStatus {
             expires: UNIX_EPOCH.checked_add(Duration::from_secs(end))?,
             renewal_failed: problems.iter().any(|(it, _)| matches!(it, Problem::NotRenewed(_))),
+            is_covered: !self.identity().is_uncovered,
             warnings: problems.into_iter().map(|(_, text)| text).collect(),
         })
     }
@@ -60,6 +66,10 @@ impl Tls {
             let text =
                 "this node's certificate is revoked, so other nodes refuse it; issue a new one";
             all.push((Problem::Revoked, text.into()));
+        }
+
+        if identity.is_uncovered {
+            all.push((Problem::Uncovered, UNCOVERED.into()));
         }
 
         if let Some(error) = self.failure.lock().clone() {

@@ -11,21 +11,44 @@ use partisan_proto::types::Host;
 /// The status and message with which a request is rejected.
 pub(super) type Refused = (StatusCode, String);
 
+/// How much of the response a request may get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    Full,
+    /// A probe for an unknown host gets no body, because the reason for a failure names nodes.
+    StatusOnly,
+}
+
 /// Checks the method, the host and the origin of a request. `hosts` are the allowed names, in lower
 /// case, besides `localhost`.
 pub(super) fn check<B>(
     request: &Request<B>,
     hosts: &[String],
     on_unknown_host: impl FnOnce(&str),
-) -> Result<(), Refused> {
-    if !is_probe_without_host(request) {
-        check_host(request, hosts, on_unknown_host)?;
-    }
+) -> Result<Access, Refused> {
+    let access = match is_probe_without_host(request) {
+        true => Access::Full,
+        false => check_host(request, hosts, on_unknown_host)?,
+    };
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let text = "Nothing can be changed here: use GET or HEAD.";
         return Err((StatusCode::METHOD_NOT_ALLOWED, text.into()));
     }
-    Ok(())
+    Ok(access)
+}
+
+/// Checks that a client may see a path, if the live page is not public.
+pub(super) fn check_client(client: IpAddr, path: &str) -> Result<(), Refused> {
+    if is_probe(path) || path == "/metrics" || client.to_canonical().is_loopback() {
+        return Ok(());
+    }
+    let text = "Other machines get only /metrics, /health, /ready and /live, because the live page lists \
+                server keys. To show it to them, set `http_public_page`.";
+    Err((StatusCode::FORBIDDEN, text.into()))
+}
+
+fn is_probe(path: &str) -> bool {
+    matches!(path, "/health" | "/ready" | "/live")
 }
 
 /// Whether this is a health check as HAProxy sends it by default. HTTP/1.0 needs no `Host` header.
@@ -33,7 +56,7 @@ pub(super) fn check<B>(
 fn is_probe_without_host<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
     request.version() == Version::HTTP_10
-        && matches!(request.uri().path(), "/health" | "/ready" | "/live")
+        && is_probe(request.uri().path())
         && request.uri().authority().is_none()
         && !headers.contains_key(HOST)
         && !headers.contains_key(ORIGIN)
@@ -43,9 +66,12 @@ fn check_host<B>(
     request: &Request<B>,
     hosts: &[String],
     on_unknown_host: impl FnOnce(&str),
-) -> Result<(), Refused> {
+) -> Result<Access, Refused> {
     let host = host(request)?;
     if !is_allowed(host, hosts) {
+        if is_probe(request.uri().path()) {
+            return Ok(Access::StatusOnly);
+        }
         on_unknown_host(host);
         let text = format!(
             "This node does not answer under the name `{host}`. Use an IP address or localhost, or \
@@ -59,7 +85,7 @@ fn check_host<B>(
         let text = "Pages of other sites may not read the state of this node.";
         return Err((StatusCode::FORBIDDEN, text.into()));
     }
-    Ok(())
+    Ok(Access::Full)
 }
 
 /// The host names in a node's name and advertised addresses. A name without `@` counts as a host name,
@@ -121,7 +147,7 @@ mod tests {
         }
         let request = request.body(()).unwrap();
         check(&request, &["node.example".into()], |_| {})
-            .map_or_else(|(status, _)| status.as_u16(), |()| 200)
+            .map_or_else(|(status, _)| status.as_u16(), |_| 200)
     }
 
     #[test]
@@ -138,6 +164,29 @@ mod tests {
         assert_eq!(status("GET", "/", &[]), 400);
         assert_eq!(status("GET", "/", &[("host", "localhost"), ("host", "evil.example")]), 400);
         assert_eq!(status("GET", "http://evil.example/", &[("host", "localhost")]), 400);
+    }
+
+    #[test]
+    fn a_probe_for_an_unknown_host_gets_only_the_status() {
+        let access = |path, host| {
+            let request = Request::builder().uri(path).header("host", host).body(()).unwrap();
+            check(&request, &[], |_| {}).ok()
+        };
+        assert_eq!(access("/ready", "localhost"), Some(Access::Full));
+        assert_eq!(access("/ready", "envoy_cluster"), Some(Access::StatusOnly));
+        assert_eq!(access("/metrics", "envoy_cluster"), None);
+    }
+
+    #[test]
+    fn other_machines_get_only_the_probes_and_the_metrics() {
+        let is_allowed = |client: &str, path| check_client(client.parse().unwrap(), path).is_ok();
+        for path in ["/", "/state.json", "/overlay.json", "/shards.json"] {
+            assert!(["127.0.0.1", "::1", "::ffff:127.0.0.1"].iter().all(|it| is_allowed(it, path)));
+            assert!(!is_allowed("10.0.0.1", path) && !is_allowed("::ffff:10.0.0.1", path));
+        }
+        assert!(
+            ["/metrics", "/health", "/ready", "/live"].iter().all(|it| is_allowed("10.0.0.1", it))
+        );
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Routes HTTP requests and builds the responses.
 
+use std::net::IpAddr;
+
 use hyper::body::Incoming;
 use hyper::header::{
     ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue,
@@ -7,6 +9,7 @@ use hyper::header::{
 };
 use hyper::{Request, Response, StatusCode};
 
+use super::access::Access;
 use super::{Site, access, overlay, page, shards, state};
 use crate::telemetry::health::HealthError;
 use crate::telemetry::sample::Sample;
@@ -18,10 +21,18 @@ const DEFAULT_CSP: &str = "default-src 'none'; frame-ancestors 'none'";
 const CROSS_ORIGIN_RESOURCE_POLICY: HeaderName =
     HeaderName::from_static("cross-origin-resource-policy");
 
-pub(super) async fn answer(site: &Site, request: &Request<Incoming>) -> Response<String> {
-    let access = access::check(request, &site.hosts, |host| site.on_unknown_host(host));
+pub(super) async fn answer(
+    site: &Site,
+    client: IpAddr,
+    request: &Request<Incoming>,
+) -> Response<String> {
+    let path = request.uri().path();
+    let admission = if site.is_page_public { Ok(()) } else { access::check_client(client, path) };
+    let access = admission
+        .and_then(|()| access::check(request, &site.hosts, |host| site.on_unknown_host(host)));
     let mut response = match access {
-        Ok(()) => serve(site, request.uri().path()).await,
+        Ok(Access::Full) => serve(site, path).await,
+        Ok(Access::StatusOnly) => serve(site, path).await.map(|_| String::new()),
         Err((status, text)) => plain(status, text),
     };
 

@@ -62,19 +62,29 @@ pub struct HttpOptions {
     /// address, and the hosts in `listen`, in the node's name and in its advertised addresses.
     /// Requests for other names are rejected, to prevent DNS rebinding attacks.
     pub hosts: Vec<String>,
+    /// Whether clients beyond loopback get the live page and its JSON, which list server keys and the names of
+    /// topics and groups. They always get the probes and the metrics. Default `false`.
+    pub public_page: bool,
 }
 
 impl HttpOptions {
     /// Listens on this address, with no additional host names.
     #[must_use]
     pub const fn new(listen: Address) -> Self {
-        Self { listen, hosts: Vec::new() }
+        Self { listen, hosts: Vec::new(), public_page: false }
     }
 
     /// Sets the additional allowed host names.
     #[must_use]
     pub fn hosts(mut self, hosts: impl IntoIterator<Item = String>) -> Self {
         self.hosts = hosts.into_iter().collect();
+        self
+    }
+
+    /// Sets whether clients beyond loopback get the live page.
+    #[must_use]
+    pub const fn public_page(mut self, is_public: bool) -> Self {
+        self.public_page = is_public;
         self
     }
 }
@@ -110,6 +120,7 @@ struct Site {
     node: Node,
     /// The allowed host names, in lowercase.
     hosts: Vec<String>,
+    is_page_public: bool,
     first_refusal: Once,
     recent: Recent,
     overlay: Cache,
@@ -140,8 +151,9 @@ impl Node {
     /// even if the node's runtime hangs.
     ///
     /// The endpoints are read-only and have no authentication. Anyone who can reach the address can
-    /// read the cluster's node names, addresses and statistics, including some names of topics and
-    /// groups and some server keys.
+    /// read the probes and the metrics, which name peers, channels, servers and some topics and groups.
+    /// The live page and its JSON also list server keys, so a client beyond loopback gets them only with
+    /// [`HttpOptions::public_page`]. A proxy on the same machine counts as loopback.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -165,7 +177,7 @@ impl Node {
     /// The status line is green if all is well, and red if the node is unhealthy or does not
     /// answer. It is amber if a healthy node needs attention:
     ///
-    /// - **Security:** the secret is empty or a placeholder, there is a certificate warning, or a
+    /// - **Security:** there is a certificate warning, or a
     ///   peer is unencrypted although the node has a secret or a certificate.
     /// - **Cluster:** a member is disconnected, a lane is failing, an advertised address is lost,
     ///   discovery has ended without peers, a voter is missing or starting, a partition was
@@ -182,8 +194,9 @@ impl Node {
     /// **The `Host` header must be** an IP address, `localhost`, a name in the `http_hosts`
     /// setting, or the host in `http`, in an advertised address or in the node's name. A node name
     /// without `@` counts as a host. Other names get 403, which prevents DNS rebinding attacks, and
-    /// the node logs the first refusal. A request without the header gets 400, unless it is an
-    /// HTTP/1.0 request for `/health`, `/ready` or `/live`, such as HAProxy's health check.
+    /// the node logs the first refusal. For `/health`, `/ready` and `/live`, they get the status without a
+    /// body, because Envoy sends the name of its cluster. A request without the header gets 400, unless it is
+    /// an HTTP/1.0 request for one of these, such as HAProxy's health check.
     ///
     /// Behind a load balancer, the counters of different nodes alternate. The live page notices
     /// that, and says so.
@@ -196,7 +209,7 @@ impl Node {
     /// [`StartError`] `AddressInUse`, `Unresolved` or `Bind`.
     pub async fn serve_http(&self, options: HttpOptions) -> Result<HttpServer, StartError> {
         let runtime = &self.driver.runtime;
-        let HttpOptions { listen, mut hosts } = options;
+        let HttpOptions { listen, mut hosts, public_page } = options;
         let listeners = runtime.within(bind(std::slice::from_ref(&listen), BACKLOG)).await?;
 
         if let Host::Name(name) = listen.host {
@@ -207,6 +220,7 @@ impl Node {
         let site = Site {
             node: self.clone(),
             hosts,
+            is_page_public: public_page,
             first_refusal: Once::new(),
             recent: Recent::default(),
             overlay: Cache::default(),
@@ -281,7 +295,7 @@ async fn accept(port: Arc<Port>, side: Side, site: Arc<Site>) {
         let task_site = Arc::clone(&site);
         let task_pending = Arc::clone(&pending);
         let task = tasks.spawn(async move {
-            serve(stream, task_site, || task_pending.lock().on_heard(id)).await;
+            serve(stream, source, task_site, || task_pending.lock().on_heard(id)).await;
             id
         });
         open.insert(id, task);
@@ -309,14 +323,16 @@ fn warn_of_overflow(node: &Node, source: IpAddr) {
 }
 
 /// Serves one request, and calls `on_request` once it has arrived.
-async fn serve(stream: TcpStream, site: Arc<Site>, on_request: impl Fn()) {
+async fn serve(stream: TcpStream, client: IpAddr, site: Arc<Site>, on_request: impl Fn()) {
     let service = service_fn(|request| {
         on_request();
         let site = Arc::clone(&site);
-        async move { Ok::<_, Infallible>(answer::answer(&site, &request).await) }
+        async move { Ok::<_, Infallible>(answer::answer(&site, client, &request).await) }
     });
     let connection = http1::Builder::new()
         .keep_alive(false)
+        // A probe may close its sending side after the request, as `nc -N` does.
+        .half_close(true)
         .header_read_timeout(None)
         .max_buf_size(MAX_HEADER_SIZE)
         .serve_connection(TokioIo::new(Tcp(stream)), service);

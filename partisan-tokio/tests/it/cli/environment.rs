@@ -133,22 +133,12 @@ fn wrong_variables_are_explained_by_the_program() {
         ("PARTISAN_DISCOVER", "store:9000", "PARTISAN_DISCOVER: found `store:9000`; write dns:"),
         ("PARTISAN_LISTEN", "9000", "PARTISAN_LISTEN: `9000` is not a valid address"),
         ("PARTISAN_DRIVER_READ_CHUNK", "0", "(set by PARTISAN_DRIVER_READ_CHUNK)"),
+        ("PARTISAN_SECRET", "", "PARTISAN_SECRET is empty"),
+        ("PARTISAN_SECRETS", "0123456789abcdef", "PARTISAN_SECRETS is no setting"),
     ] {
         let mut command = partisan(&["node", "--name", "a"]);
         let output = command.env(name, value).stdin(Stdio::null()).output().unwrap();
         assert_eq!(output.status.code(), Some(2));
         assert!(errors(&output).contains(expected), "{}", errors(&output));
     }
-}
-
-#[test]
-fn an_empty_secret_is_logged_as_an_error_and_shown_in_the_overview() {
-    let directory = socket_dir();
-    let socket = directory.path().join("a.sock");
-    let mut command = partisan(&["node", "--name", "a"]);
-    command.env("PARTISAN_SECRET", "").env("PARTISAN_CONTROL", &socket);
-    let mut node = Process::run(command, socket);
-
-    node.await_line("error: PARTISAN_SECRET is empty");
-    node.await_answer(&["overview"], "! PARTISAN_SECRET is empty");
 }

@@ -24,7 +24,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use partisan_proto::config::{HandlerOptions, ManagerConfig};
-use partisan_test_features::socket_dir;
+use partisan_test_features::{socket_dir, write_private};
 use partisan_tokio::Settings;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -201,14 +201,14 @@ fn invalid_flags_and_settings_get_an_explanation_and_an_exit_code() {
     let taken = listener.local_addr().unwrap().to_string();
     let file = |name: &str, text: &str| {
         let path = directory.path().join(name);
-        fs::write(&path, text).unwrap();
+        write_private(&path, text);
         path.to_str().unwrap().to_owned()
     };
     let unknown = file("unknown.toml", "listen = []\n[driver]\nlane_bytes = 1\n");
     let range = file("range.toml", "[driver]\nread_chunk = 0\n");
     let nameless = file("nameless.toml", "listen = []\n");
     let short = file("secret", "short\n");
-    let cases: [(&[&str], i32, &[&str]); 13] = [
+    let cases: [(&[&str], i32, &[&str]); 14] = [
         (&["--name", "a", "--listen", &taken], 1, &["in use", "another port"]),
         (&["--name", "a", "--config", &unknown], 2, &["line 3", "lane_bytes"]),
         (&["--name", "a", "--config", &range], 2, &["driver.read_chunk"]),
@@ -216,7 +216,8 @@ fn invalid_flags_and_settings_get_an_explanation_and_an_exit_code() {
         (&["--config", "/nowhere.toml"], 2, &["/nowhere.toml"]),
         (&[], 2, &["--name"]),
         (&["--name", "a", "--secret-file", &short], 2, &["16 bytes"]),
-        (&["--name", "a", "--advertise", "0.0.0.0:1"], 2, &["nobody can dial"]),
+        (&["--name", "a", "--advertise", "0.0.0.0:1", "--insecure"], 2, &["nobody can dial"]),
+        (&["--name", "a", "--listen", "0.0.0.0:0"], 2, &["`partisan secret`", "`insecure`"]),
         (&["--name", "a", "--manager", "hyperview"], 2, &["hyperview", "hyparview"]),
         (&["--name", "a", "--tag", ""], 2, &["--tag"]),
         (&["--name", "a", "--manager", "client-server"], 2, &["--tag server", "client"]),
@@ -257,6 +258,8 @@ fn the_example_settings_file_is_valid_and_shows_the_defaults() {
     let mut all = toml::Table::try_from(&settings).unwrap();
     // Without this key the node advertises the addresses at which it listens.
     all.remove("advertise");
+    // The default mode follows the secret and the CA, so a copy of the file must not choose one.
+    all["tls"].as_table_mut().unwrap().remove("encryption");
     // Without this key, a `Service` derives the value from the manager.
     all["config"]["on_demand"].as_table_mut().unwrap().remove("enabled");
     for table in [&mut all, &mut written] {
@@ -494,7 +497,7 @@ fn sighup_reloads_the_settings() {
 fn the_settings_file_sets_contacts_the_control_socket_and_the_secret() {
     let directory = socket_dir();
     let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
-    fs::write(at("secret"), "\u{feff}0123456789abcdef\r\n").unwrap();
+    write_private(at("secret"), "\u{feff}0123456789abcdef\r\n");
     let mut a = Process::start(directory.path(), "a", &["--secret-file", &at("secret")]);
     let text = format!(
         "name = 'b'\njoin = ['{}']\ncontrol = '{}'\nsecret_file = '{}'\n",
@@ -524,7 +527,7 @@ fn a_node_serves_http_only_for_the_hosts_in_its_settings_file() {
     let at = line.split(['/', ' ']).find(|part| part.starts_with("127.0.0.1:")).unwrap();
     let status = |host: &str| {
         let mut stream = TcpStream::connect(at).unwrap();
-        write!(stream, "GET /ready HTTP/1.1\r\nHost: {host}\r\n\r\n").unwrap();
+        write!(stream, "GET /metrics HTTP/1.1\r\nHost: {host}\r\n\r\n").unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
         answer[9..12].to_owned()

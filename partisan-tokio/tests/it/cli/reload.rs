@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use partisan_test_features::socket_dir;
+use partisan_test_features::{socket_dir, write_private};
 
 use crate::support::program::{Process, partisan};
 use crate::support::reserved_address;
@@ -24,7 +24,7 @@ fn sighup_reconfigures_the_control_socket_http_and_discovery() {
     let mut b = Process::run(command, at("b.sock").into());
     let status = |host: &str| {
         let mut stream = TcpStream::connect(port).unwrap();
-        write!(stream, "GET /ready HTTP/1.1\r\nHost: {host}\r\n\r\n").unwrap();
+        write!(stream, "GET /metrics HTTP/1.1\r\nHost: {host}\r\n\r\n").unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
         answer[9..12].to_owned()
@@ -58,7 +58,7 @@ fn sighup_reconfigures_the_control_socket_http_and_discovery() {
 fn a_cluster_changes_its_secret_without_a_restart() {
     let directory = socket_dir();
     let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
-    let write = |name: &str, text: &str| fs::write(at(name), text).unwrap();
+    let write = |name: &str, text: &str| write_private(at(name), text);
     let [old, new] = ["an old shared secret", "a new shared secret"];
     let flags = |secret: &str| {
         ["--secret-file".into(), at(secret), "--previous-secret-file".into(), at("previous")]
@@ -83,7 +83,7 @@ fn a_cluster_changes_its_secret_without_a_restart() {
     write("previous", old);
     for node in [&mut a, &mut b] {
         node.signal("HUP");
-        node.await_line("new connections use the new secret");
+        node.await_line("new secret");
         node.seen.clear();
     }
 
@@ -91,7 +91,7 @@ fn a_cluster_changes_its_secret_without_a_restart() {
     write("previous", "");
     for node in [&mut a, &mut b] {
         node.signal("HUP");
-        node.await_line("new connections use the new secret");
+        node.await_line("new secret");
     }
 
     let _c = start("c", "new", Some(&contact));

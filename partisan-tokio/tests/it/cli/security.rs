@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, SystemTime};
 
-use partisan_test_features::socket_dir;
+use partisan_test_features::{socket_dir, write_private};
 
 use crate::support::authority::{Authority, host};
 use crate::support::program::{Process, errors, partisan};
@@ -41,7 +41,7 @@ fn no_output_of_a_running_node_contains_the_secret() {
         ("[config]\nsecret = S", "`config.secret`"),
         ("[config]\nprevious-secret = 'S'", "there is no key `previous-secret`"),
         ("secret_file = 'S'", "cannot be read"),
-        ("[config]\nsecret = 'S again'", "use the new secret"),
+        ("[config]\nsecret = 'S again'", "new secret"),
     ] {
         fs::write(&file, content.replace('S', SECRET)).unwrap();
         a.signal("HUP");
@@ -61,7 +61,7 @@ fn errors_do_not_echo_a_secret_given_in_the_wrong_setting() {
     let directory = socket_dir();
     let secret = "c0ffee".repeat(10);
     let file = directory.path().join("secret");
-    fs::write(&file, &secret).unwrap();
+    write_private(&file, &secret);
     // The flags, and an environment variable that is set to the secret.
     let cases: [(&[&str], &str); 8] = [
         (&["--secret-file", &secret], "UNUSED"),
@@ -89,7 +89,7 @@ fn the_configured_secret_file_must_exist_unless_a_flag_overrides_it() {
     let at = |file: &str| directory.path().join(file).to_str().unwrap().to_owned();
     fs::write(at("a.toml"), format!("secret_file = '{}'\n", at("missing"))).unwrap();
     fs::write(at("b.toml"), format!("secret_file = '{}'\n", at("secret"))).unwrap();
-    fs::write(at("secret"), SECRET).unwrap();
+    write_private(at("secret"), SECRET);
 
     let output = partisan(&["node", "--name", "a", "--config", &at("a.toml")]).output().unwrap();
     let expected = format!("the secret file {} cannot be read", at("missing"));
@@ -108,21 +108,21 @@ fn unencrypted_peers_the_expiry_and_a_failed_renewal_are_shown_by_default() {
     let port = free_port();
     authority.issue_until("a", host(), SystemTime::now() + Duration::from_secs(3 * 3600 + 1800));
     let at = |file: &str| authority.path(file).to_str().unwrap().to_owned();
-    let settings = |more: &str| {
-        let (certificate, key, by) = (at("a.pem"), at("a.key"), at("authority"));
+    let (certificate, key) = (at("a.pem"), at("a.key"));
+    let settings = |encryption: &str| {
         format!(
             "config.secret = '{SECRET}'\n[tls]\ncertificate = '{certificate}'\nkey = '{key}'\n\
-             authority = '{by}'\nreload_interval = '20ms'\n{more}"
+             reload_interval = '20ms'\nencryption = '{encryption}'"
         )
     };
-    authority.write("a.toml", settings(""));
-    authority.write("b.toml", settings("encryption = 'off'"));
+    authority.write("a.toml", settings("preferred"));
+    authority.write("b.toml", settings("off"));
     let directory = authority.path("");
 
     let mut a = Process::start(&directory, "a", &["--config", &at("a.toml"), "--http", &port]);
     let mut b =
         Process::start(&directory, "b", &["--config", &at("b.toml"), "--join", &a.address()]);
-    b.await_line("! `tls.authority` is not used");
+    b.await_line("! `tls.certificate` is not used");
     a.await_line("! this node's certificate expires in 3 hours");
     a.await_answer(&["peers", "--json"], "\"encrypted\":false");
     a.await_answer(&["health"], "certificate  expires 2");

@@ -1,6 +1,7 @@
 //! Leases: distributed locks that at most one process holds at a time.
 
 mod busy_runtime;
+mod stored_tokens;
 
 use std::time::{Duration, Instant};
 

@@ -11,7 +11,7 @@ use partisan_tokio::{Contact, Node, SendOptions, StartError};
 #[tokio::test]
 async fn a_node_that_listens_on_all_interfaces_finds_an_address_to_advertise() {
     // The node's name has no host part.
-    let everywhere = settings("a").listen([address("0.0.0.0:0")]);
+    let everywhere = settings("a").listen([address("0.0.0.0:0")]).insecure();
     let a = match Node::start(everywhere).await {
         Ok(node) => node,
         Err(StartError::NothingToAdvertise { .. }) => {
@@ -60,7 +60,7 @@ fn link_local() -> Option<(std::net::Ipv6Addr, String)> {
 async fn a_link_local_address_is_reached_with_its_zone_and_without() {
     let Some((ip, zone)) = link_local() else { return skip_test("no link-local address is known") };
     let zoned = settings("a@127.0.0.1").listen([address(&format!("[{ip}%{zone}]:0"))]);
-    let a = Node::start(zoned).await.unwrap();
+    let a = Node::start(zoned.insecure()).await.unwrap();
     let advertised = a.spec().addresses()[0].clone();
     assert_eq!(
         advertised.to_string(),

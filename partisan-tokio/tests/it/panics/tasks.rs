@@ -180,7 +180,7 @@ async fn the_http_server_survives_its_warning() {
         let server = node.serve_http(options).await.unwrap();
         for _ in 0..2 {
             let mut client = tokio::net::TcpStream::connect(server.addresses()[0]).await.unwrap();
-            client.write_all(b"GET /live HTTP/1.1\r\nHost: unknown.test\r\n\r\n").await.unwrap();
+            client.write_all(b"GET /metrics HTTP/1.1\r\nHost: unknown.test\r\n\r\n").await.unwrap();
             let mut response = String::new();
             soon(client.read_to_string(&mut response)).await.unwrap();
             assert!(response.starts_with("HTTP/1.1 403"), "{response}");

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use partisan_test_features::socket_dir;
+use partisan_test_features::{socket_dir, write_private};
 use partisan_tokio::{Service, ServiceOptions};
 use serde::Deserialize;
 
@@ -84,7 +84,7 @@ fn a_service_applies_its_file_and_its_variables_and_obeys_ctl_and_signals() {
     }
     let directory = socket_dir();
     let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
-    fs::write(at("secret"), "0123456789abcdef").unwrap();
+    write_private(at("secret"), "0123456789abcdef");
     let write = |tag: &str, length: &str, word: &str| {
         let text = format!(
             "secret_file = '{}'\ntags = ['{tag}']\n[leases]\nvoters = ['a', 'b']\n\

@@ -72,8 +72,7 @@ impl Authority {
 
     /// Replaces a file atomically.
     pub fn write(&self, file: &str, content: impl AsRef<[u8]>) {
-        std::fs::write(self.path("next"), content).unwrap();
-        std::fs::rename(self.path("next"), self.path(file)).unwrap();
+        partisan_test_features::write_private(self.path(file), content);
     }
 
     /// Writes `FILE.pem` and `FILE.key` for a node, valid for a day.

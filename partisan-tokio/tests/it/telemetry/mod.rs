@@ -296,7 +296,7 @@ async fn only_probes_over_http_1_0_need_no_host() {
             (format!("GET {path} HTTP/1.1"), 400),
             (format!("GET http://other.example{path} HTTP/1.0"), 400),
             (format!("GET {path} HTTP/1.0\r\nOrigin: http://other.example"), 400),
-            (format!("GET {path} HTTP/1.0\r\nHost: other.example"), 403),
+            (format!("GET {path} HTTP/1.0\r\nHost: other.example"), 200),
             (format!("GET {path} HTTP/1.0\r\nHost: localhost\r\nHost: localhost"), 400),
         ] {
             assert_eq!(status_of(&head).await, expected, "{head}");

@@ -61,6 +61,7 @@ async fn an_unencrypted_peer_is_flagged_if_the_node_prefers_encryption() {
     let (mut a, mut b) = (settings("a@h"), settings("b@h"));
     a.config.secret = Some(Secret("0123456789abcdef".into()));
     b.config.secret.clone_from(&a.config.secret);
+    a.driver.tls.encryption = EncryptionMode::Preferred;
     b.driver.tls.encryption = EncryptionMode::Off;
     let (a, _b) = pair_of(a, b).await;
     let (_server, at) = serve(&a).await;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use metrics::atomics::AtomicU64;
 use metrics::{
-    Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
+    Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit,
     set_default_local_recorder,
 };
 
@@ -46,18 +46,7 @@ impl Recorder for Kept {
         Gauge::from_arc(self.slot(key))
     }
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(Arc::new(Recorded(self.slot(key))))
-    }
-}
-
-/// Counts the samples of a histogram.
-#[derive(Debug)]
-struct Recorded(Arc<AtomicU64>);
-
-impl HistogramFn for Recorded {
-    fn record(&self, seconds: f64) {
-        assert!((0.0001..=5.0).contains(&seconds), "{seconds}");
-        self.0.fetch_add(1, Ordering::Relaxed);
+        panic!("{key} would take one sample for each call")
     }
 }
 
@@ -73,7 +62,8 @@ async fn an_installed_recorder_gets_all_metrics_and_no_names_of_peers() {
     assert_eq!(kept.gauge("partisan_members a@127.0.0.1"), 2.0);
     assert_eq!(kept.gauge("partisan_peer_connected a@127.0.0.1 all others"), 1.0);
     assert!(kept.bits("partisan_sent_bytes_total a@127.0.0.1 default") > 0);
-    assert!(kept.bits("partisan_round_trip_seconds a@127.0.0.1") > 0);
+    assert!(kept.bits("partisan_round_trip_seconds_bucket a@127.0.0.1 +Inf") > 0);
+    assert!(kept.gauge("partisan_round_trip_seconds_sum a@127.0.0.1") > 0.0);
     let names: Vec<_> = kept.0.lock().unwrap().keys().cloned().collect();
     assert!(names.iter().all(|name| !name.contains("b@127.0.0.1")), "{names:?}");
 
@@ -96,7 +86,7 @@ async fn counters_and_histograms_add_up_over_the_restarts_of_each_node() {
     let kept = Kept::default();
     let _installed = set_default_local_recorder(&kept);
     let counts = |node: &str| {
-        let names = ["partisan_handler_calls_total", "partisan_handler_seconds"];
+        let names = ["partisan_handler_calls_total", "partisan_handler_seconds_count"];
         names.map(|name| kept.bits(&format!("{name} {node} function echo")))
     };
     let bystander = after_calls("bystander@h", 4).await;

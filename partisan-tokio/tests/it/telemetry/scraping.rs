@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use partisan_tokio::testing::SimulatedNetwork;
 use partisan_tokio::{Node, NodeEvent};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::{Exposition, ask, serve, status};
-use crate::support::{DEADLINE, address, contact, in_network, pass, settings};
+use crate::support::{DEADLINE, address, contact, in_network, pass, settings, soon};
 
 #[tokio::test]
 async fn a_node_answers_under_its_own_names_and_reports_the_first_other_one() {
     for name in ["a@Store-0", "store-0"] {
-        let settings = settings(name).advertise([address("public.example:9000")]);
+        let settings = settings(name).advertise([address("public.example:9000")]).insecure();
         let node = Node::start(settings).await.unwrap();
         let mut events = node.events();
         let (server, at) = serve(&node).await;
@@ -40,6 +42,23 @@ async fn a_node_answers_under_its_own_names_and_reports_the_first_other_one() {
             warning.contains("store-0.example") && warning.contains("`http_hosts`"),
             "{warning}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_probe_gets_its_status_despite_an_unknown_host_and_a_closed_sending_side() {
+    let node = Node::start(settings("a@127.0.0.1")).await.unwrap();
+    let (_server, at) = serve(&node).await;
+    for (host, has_body) in [("localhost", true), ("envoy_cluster", false)] {
+        let mut stream = TcpStream::connect(at).await.unwrap();
+        let request = format!("GET /health HTTP/1.1\r\nHost: {host}\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.shutdown().await.unwrap();
+
+        let mut answer = String::new();
+        soon(stream.read_to_string(&mut answer)).await.unwrap();
+        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        assert_eq!((status(head), !body.is_empty()), (200, has_body));
     }
 }
 

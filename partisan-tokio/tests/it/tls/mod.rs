@@ -3,6 +3,7 @@
 mod authority_removal;
 mod certificates;
 mod files;
+mod rotation;
 
 use partisan_proto::config::Secret;
 use partisan_proto::interface::DialError;

@@ -18,7 +18,7 @@ fn with_secret(secret: Option<&str>) -> Config {
     Config { secret: secret.map(|text| Secret(text.into())), ..Config::default() }
 }
 
-const SECRET: Option<&str> = Some("correct horse battery staple");
+const SECRET: Option<&str> = Some("the secret of the cluster");
 
 fn another_cluster_name_is_refused(cluster: &mut impl Cluster) {
     let outsider = Config { cluster: ClusterName::new("elsewhere").unwrap(), ..Config::default() };
@@ -26,16 +26,31 @@ fn another_cluster_name_is_refused(cluster: &mut impl Cluster) {
 }
 
 fn a_wrong_secret_is_refused(cluster: &mut impl Cluster) {
-    let outsider = with_secret(Some("correct horse battery stable"));
+    let outsider = with_secret(Some("the secret of the clusteR"));
     assert_refused(cluster, &with_secret(SECRET), outsider, Refusal::Secret);
 }
 
-fn a_missing_secret_is_refused(cluster: &mut impl Cluster) {
-    assert_refused(cluster, &with_secret(SECRET), with_secret(None), Refusal::Secret);
+/// A node without a secret cannot encrypt, which its hello shows before any proof.
+const fn refusal_without_a_secret<C: Cluster>() -> Refusal {
+    if C::ENCRYPTS { Refusal::Unencrypted } else { Refusal::Secret }
 }
 
-fn an_unexpected_secret_is_refused(cluster: &mut impl Cluster) {
-    assert_refused(cluster, &with_secret(None), with_secret(SECRET), Refusal::Secret);
+fn a_missing_secret_is_refused<C: Cluster>(cluster: &mut C) {
+    assert_refused(
+        cluster,
+        &with_secret(SECRET),
+        with_secret(None),
+        refusal_without_a_secret::<C>(),
+    );
+}
+
+fn an_unexpected_secret_is_refused<C: Cluster>(cluster: &mut C) {
+    assert_refused(
+        cluster,
+        &with_secret(None),
+        with_secret(SECRET),
+        refusal_without_a_secret::<C>(),
+    );
 }
 
 fn the_same_secret_is_accepted(cluster: &mut impl Cluster) {

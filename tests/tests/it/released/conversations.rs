@@ -214,7 +214,7 @@ fn proof(secret: &str, role: u8, hellos: [&Hello; 2]) -> Option<[u8; 32]> {
 /// recorded. This test computes them as the last release does.
 #[test]
 fn the_secret_is_proved_as_in_the_last_release() {
-    let secret = "correct horse battery staple";
+    let secret = "the secret of both nodes";
     let secret_config = Some(Secret(secret.to_owned()));
     let mut present = Present::start(Config { secret: secret_config, ..Config::default() });
     let connection = ConnectionId::accepted(0);

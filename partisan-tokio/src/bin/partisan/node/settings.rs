@@ -30,9 +30,11 @@ pub(crate) fn load(arguments: NodeArguments) -> Result<(Plan, Log), Failure> {
         cluster: arguments.cluster,
         secret_file: arguments.secret_file,
         previous_secret_file: arguments.previous_secret_file,
+        insecure: arguments.insecure,
         control: arguments.control,
         http: arguments.http,
         http_hosts: arguments.http_hosts,
+        http_public_page: arguments.http_public_page,
     };
     let plan = Plan::read(options(variables, flags))?;
 

@@ -30,23 +30,22 @@ fn app<A: DeserializeOwned>(file: &str, variables: &str) -> A {
 }
 
 #[test]
-fn an_empty_or_placeholder_secret_is_reported() {
+fn an_empty_or_placeholder_secret_is_an_error() {
     const REQUIRED: &str = "require_secret = true";
     for (variables, cause) in [
         ("SECRET= ", "PARTISAN_SECRET is empty"),
         ("SECRET_FILE=", "PARTISAN_SECRET_FILE is empty"),
-        ("SECRET=${PARTISAN_SECRET}", "PARTISAN_SECRET is a placeholder"),
+        ("SECRET=${PARTISAN_SECRET}", "secret is a placeholder"),
         ("SECRET=$PARTISAN_SECRET", "placeholder"),
         ("SECRET=\"$(partisan secret)\"", "placeholder"),
         ("SECRET={{ .Values.secret }}", "placeholder"),
-        ("SECRET=0123456789abcdef\nPREVIOUS_SECRET=<the old secret here>", "PREVIOUS_SECRET is a"),
+        ("SECRET=0123456789abcdef\nPREVIOUS_SECRET=<the old secret here>", "previous_secret is a"),
     ] {
-        assert!(settings_error(REQUIRED, variables).contains(cause), "{variables}");
-        assert!(read("", variables).warnings[0].contains(cause), "{variables}");
+        assert!(settings_error("", variables).contains(cause), "{variables}");
     }
 
     let certificate = "tls = { certificate = 'c', key = 'k' }";
-    assert!(settings_error(certificate, "REQUIRE_SECRET=true").contains("has no secret"));
+    assert!(settings_error("", "REQUIRE_SECRET=true").contains("has no secret"));
     assert_eq!(
         read(certificate, "REQUIRE_SECRET=true\nTLS_AUTHORITY=a\nSECRET=").warnings,
         [""; 0]
@@ -79,14 +78,20 @@ fn the_error_for_an_unquoted_list_mentions_quotes() {
 
 #[test]
 fn a_path_keeps_its_quotes_and_references_and_gets_a_warning() {
-    for (path, cause) in
-        [("\"/a\"", "has quotes"), ("${STATE_DIRECTORY}", "refers"), ("$HOME/a", "refers")]
-    {
+    for (path, cause) in [("\"/a\"", "has quotes"), ("$HOME/a", "refers")] {
         let plan = read("", &format!("STATE_DIR={path}"));
         assert_eq!(plan.settings.state_dir, Some(path.into()));
         assert!(plan.warnings[0].starts_with(&format!("PARTISAN_STATE_DIR {cause}")));
         assert!(read(&format!("control = '{path}'"), "").warnings[0].contains(cause));
         assert!(settings_error("", &format!("SECRET_FILE={path}")).contains(cause));
+    }
+}
+
+#[test]
+fn an_unexpanded_reference_is_an_error() {
+    for name in ["STATE_DIR", "CONTROL", "CLUSTER", "TAGS", "LEASES_VOTERS"] {
+        let error = settings_error("", &format!("{name}=${{UNSET}}"));
+        assert!(error.contains("not expanded"), "{name}: {error}");
     }
 }
 

@@ -206,6 +206,7 @@ fn the_ring_runs_on_endpoints_and_recovers_from_their_stored_state() {
         let mut options = EndpointOptions::new(name.clone(), addresses, MINUTE, seed);
         options.config.manager = ManagerConfig::Custom;
         options.stored = stored;
+        options.insecure = true;
         network[index] = Endpoint::start_with(network.now(), options, RING.create).unwrap();
     };
     let assert_ring = |network: &mut Network| {

@@ -304,7 +304,6 @@ frozen! {
         struct Credentials { provider own check }
     }
     partisan_proto::endpoint {
-        enum EncryptionMode { Required Preferred Off }
         enum Io { Connect Read Write Shutdown Close Store }
     }
     partisan_proto::driver::discovery {

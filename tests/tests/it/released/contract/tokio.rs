@@ -16,9 +16,6 @@ frozen! {
         enum Broadcast { Message Missed }
         enum Overflow { DropOldest Wait }
     }
-    partisan_tokio::settings {
-        enum EncryptionMode { Required Preferred Off }
-    }
     partisan_tokio::discovery {
         struct Found { contacts again }
     }
