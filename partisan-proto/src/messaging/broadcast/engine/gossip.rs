@@ -33,7 +33,7 @@ impl Engine {
         if let Some(link) = self.flow.link_mut(from) {
             link.on_payloads(bytes);
         }
-        self.repair.on_payloads(cx, from, messages, bytes);
+        self.repair.on_payloads(cx, self.log.seen(), from, messages, bytes);
         self.receive_runs(cx, from, messages, is_link);
     }
 

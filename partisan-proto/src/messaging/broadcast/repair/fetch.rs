@@ -19,6 +19,8 @@ use crate::wire::{BroadcastMessage, FEATURE_FETCH, FETCH_ACK_INTERVAL, FetchMess
 pub(super) const MIN_TENURE: Duration = Duration::from_secs(1);
 /// A tenure lasts for at least this many replies, because a change wastes one of them.
 const MIN_REPLIES: u32 = 8;
+/// A frame of this length fills the smallest window by itself.
+const LARGE_FRAME: u64 = 4 * FETCH_ACK_INTERVAL;
 
 /// The last request for an origin.
 #[derive(Debug)]
@@ -86,13 +88,14 @@ impl Repair {
     pub(crate) fn on_payloads(
         &mut self,
         cx: &mut Env<'_>,
+        seen: &Seen,
         from: NodeId,
         frames: &[Arc<BroadcastMessage>],
         bytes: u64,
     ) {
         let Some(source) = self.sources.get_mut(&from) else { return };
         source.arrived += bytes;
-        if source.requested.is_empty() {
+        if source.requested.is_empty() && bytes < LARGE_FRAME {
             return;
         }
 
@@ -100,6 +103,10 @@ impl Repair {
         for frame in frames {
             let origin = frame.id.origin;
             if !source.was_asked_for(frame.id) {
+                // It may reply to a forgotten request, and would keep the source's window full for long.
+                if frame.frame_len() as u64 >= LARGE_FRAME && seen.contains(frame.id) {
+                    send(cx, from, FetchMessage::Arrived(frame.id));
+                }
                 continue;
             }
             if let Some(fetch) = self.missing.get_mut(origin).and_then(|gap| gap.fetch.as_mut()) {

@@ -60,7 +60,7 @@ impl Receiver {
         _ = self.seen.insert(cx, message.id, sequence, None);
         self.repair.expect_up_to(cx, &mut self.seen, from, message.id);
         let run = [message.into()];
-        self.repair.on_payloads(cx, from, &run, run[0].frame_len() as u64);
+        self.repair.on_payloads(cx, &self.seen, from, &run, run[0].frame_len() as u64);
         self.repair.on_arrived(cx, &self.seen, path(&self.trees), from, &run);
     }
 

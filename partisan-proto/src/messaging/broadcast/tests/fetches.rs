@@ -4,11 +4,14 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::config;
-use super::net::{Net, handler, ms, plumtree};
+use super::net::{Net, handler, message, ms, plumtree};
 use super::slow::diamond;
 use crate::config::CacheConfig;
 use crate::types::{Bounded, Duration, MessageId};
-use crate::wire::{BASELINE_FEATURES, Frame, Graft, PlumtreeMessage, Wanted};
+use crate::wire::{
+    BASELINE_FEATURES, BroadcastMessage, ControlMessage, FetchMessage, Frame, Graft,
+    PlumtreeMessage, Wanted,
+};
 
 const COUNT: usize = 96;
 /// This many messages fill the first window.
@@ -149,4 +152,20 @@ fn a_node_grafts_its_supplier_when_the_origin_becomes_quiet() {
     let id = net.broadcast(0);
     net.advance(2 * net.delay);
     assert!(net.peers[3].has(id) && is_eager(&net, 3 - parent));
+}
+
+/// The node may have forgotten its request by then, and the source must not wait for the acknowledgment.
+#[test]
+fn a_large_duplicate_is_acknowledged_without_a_request() {
+    let mut net = Net::new(2);
+    net.connect(0, 1);
+    net.advance(Duration::from_secs(1));
+    let large = BroadcastMessage { payload: alloc::vec![0; 20_000].into(), ..message(7, 1) };
+    let acknowledgment =
+        Frame::Control(ControlMessage::custom(&FetchMessage::Arrived(large.id)).unwrap());
+    for is_duplicate in [false, true] {
+        net.forge_message(0, 1, large.clone());
+        net.advance(ms(10));
+        assert_eq!(net.take_log().iter().any(|(.., frame)| *frame == acknowledgment), is_duplicate);
+    }
 }
