@@ -117,7 +117,7 @@ impl Config {
         for (key, secret) in [("secret", &self.secret), ("previous_secret", &self.previous_secret)]
         {
             let Some(Secret(text)) = secret else { continue };
-            if security::is_known(text) {
+            if crate::types::placeholder::is_known(text) {
                 return Err(ConfigError::KnownSecret { key });
             }
             if text.len() < Secret::SHORTEST {

@@ -184,7 +184,6 @@ use self::requests::Requests;
 use self::store::Store;
 use self::tls::Encryptor;
 use self::turn::Turns;
-use crate::config::security::check_closed;
 use crate::config::{Encryption, Secret};
 use crate::interface::{
     Action, Answer, Command, Contact, Event, Notification, Outbox, QuestionId, Response,
@@ -294,20 +293,9 @@ impl Endpoint {
         options: EndpointOptions,
         manager: &mut MakeManager<'_>,
     ) -> Result<Self, StartError> {
-        let EndpointOptions { config, encryption, mut stored, limits, mut entropy, .. } = options;
+        let (encryptor, requires_encryption) = options.security()?;
+        let EndpointOptions { config, mut stored, limits, mut entropy, .. } = options;
         limits.validate()?;
-
-        let has_secret = config.secret.is_some();
-        if !options.is_simulated {
-            check_closed(&options.addresses, has_secret, options.insecure)?;
-        }
-        let requires_encryption = encryption == EncryptionMode::Required
-            || (encryption == EncryptionMode::Auto && has_secret && !options.is_simulated);
-        let encrypts = has_secret && encryption != EncryptionMode::Off;
-        let encryptor = if encrypts { Encryptor::new()? } else { None };
-        if encryptor.is_none() && requires_encryption {
-            return Err(StartError::CannotEncrypt);
-        }
 
         let last_incarnation =
             stored.as_ref().map_or(Incarnation::NONE, |stored| stored.incarnation);

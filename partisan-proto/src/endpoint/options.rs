@@ -8,7 +8,9 @@ use core::fmt;
 use core::panic::RefUnwindSafe;
 use core::task::Waker;
 
+use super::tls::Encryptor;
 use crate::config::Config;
+use crate::config::security::check_closed;
 use crate::connections::{FLUSH_DEADLINE, QueueLimits};
 use crate::interface::Snapshot;
 use crate::messaging::interposition::DELAYED_MESSAGES;
@@ -95,6 +97,25 @@ impl EndpointOptions {
         since_1970: impl Fn() -> Duration + Send + Sync + RefUnwindSafe + 'static,
     ) {
         self.clocks = Some(DriverClocks { now: Arc::new(now), since_1970: Arc::new(since_1970) });
+    }
+}
+
+impl EndpointOptions {
+    /// Checks that the node is closed. Returns its encryptor, and whether it refuses plaintext.
+    pub(super) fn security(&self) -> Result<(Option<Encryptor>, bool), StartError> {
+        let has_secret = self.config.secret.is_some();
+        if !self.is_simulated {
+            check_closed(&self.addresses, has_secret, self.insecure)?;
+        }
+
+        let is_required = self.encryption == EncryptionMode::Required
+            || (self.encryption == EncryptionMode::Auto && has_secret && !self.is_simulated);
+        let encrypts = has_secret && self.encryption != EncryptionMode::Off;
+        let encryptor = if encrypts { Encryptor::new()? } else { None };
+        if encryptor.is_none() && is_required {
+            return Err(StartError::CannotEncrypt);
+        }
+        Ok((encryptor, is_required))
     }
 }
 

@@ -41,7 +41,7 @@ impl Authentication {
     /// The method `hmac_secret`, with the key in `peer_auth_secret`.
     ///
     /// # Errors
-    /// [`AuthenticationError::ShortKey`].
+    /// [`AuthenticationError`] `ShortKey` or `KnownKey`.
     pub fn secret(key: impl Into<Vec<u8>>) -> Result<Self, AuthenticationError> {
         Ok(Self { method: "hmac_secret", ..Self::keyring([key])? })
     }
@@ -50,13 +50,17 @@ impl Authentication {
     /// proofs with the first key, and accepts proofs made with any of the keys.
     ///
     /// # Errors
-    /// [`AuthenticationError::ShortKey`].
+    /// [`AuthenticationError`] `ShortKey` or `KnownKey`.
     pub fn keyring(
         keys: impl IntoIterator<Item = impl Into<Vec<u8>>>,
     ) -> Result<Self, AuthenticationError> {
         let keys: Vec<Vec<u8>> = keys.into_iter().map(Into::into).collect();
         if keys.is_empty() || keys.iter().any(|key| key.len() < MIN_KEY_LEN) {
             return Err(AuthenticationError::ShortKey);
+        }
+        if keys.iter().any(|key| str::from_utf8(key).is_ok_and(crate::types::placeholder::is_known))
+        {
+            return Err(AuthenticationError::KnownKey);
         }
         Ok(Self { method: "gossip_keyring", keys, allows_anonymous: false })
     }
@@ -111,6 +115,11 @@ pub enum AuthenticationError {
     /// There is no key, or one is too short.
     #[error("give at least one key, and only keys of at least {MIN_KEY_LEN} bytes")]
     ShortKey,
+    /// A key is an unexpanded reference, or the example of a settings template.
+    #[error(
+        "a key is a placeholder or an example, which anybody can guess; use the output of `partisan secret`"
+    )]
+    KnownKey,
     /// The peer requires one of these methods, and this node is configured for none of them.
     #[error(
         "the peer demands authentication by {}; give this node the cluster's key for `hmac_secret` \

@@ -196,6 +196,10 @@ impl Node {
     ) -> Result<(), ConfigError> {
         let config = Config { secret, previous_secret, ..Config::clone(&self.config) };
         config.validate()?;
+        // A program that polls its secrets must not postpone the check of the connections.
+        if config == *self.config {
+            return Ok(());
+        }
         self.config = Arc::new(config);
         self.connections.on_secrets_changed();
         self.timers.set(Timer::Secrets, self.now);

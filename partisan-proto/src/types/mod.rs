@@ -13,6 +13,7 @@ pub(crate) mod log;
 #[doc(hidden)]
 pub mod ordered;
 pub(crate) mod panics;
+pub(crate) mod placeholder;
 #[doc(hidden)]
 pub mod planted;
 mod process;

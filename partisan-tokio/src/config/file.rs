@@ -466,7 +466,7 @@ mod tests {
             }
 
             // Only the previous secret may be empty.
-            fs::write(&path, "\n").unwrap();
+            partisan_test_features::write_private(&path, "\n");
             let is_valid = both().map(|read| read.unwrap().settings.validate().is_ok());
             assert_eq!(is_valid, [key != "secret_file"; 2]);
             fs::remove_file(&path).unwrap();

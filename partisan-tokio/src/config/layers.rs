@@ -200,9 +200,10 @@ impl Layers {
 
 /// Whether a variable seems to be about secrets, TLS, the stored state or leases.
 fn is_about_safety(name: &str) -> bool {
-    let key =
-        name.trim_start_matches("PARTISAN_").trim_start_matches("CONFIG_").to_ascii_uppercase();
-    key.contains("SECRET") || ["TLS", "STATE", "LEASE"].iter().any(|prefix| key.starts_with(prefix))
+    let name = name.to_ascii_uppercase();
+    let tables = ["PARTISAN", "CONFIG", "DRIVER", ""];
+    let first = name.split('_').find(|word| !tables.contains(word)).unwrap_or_default();
+    name.contains("SECRET") || ["TLS", "STATE", "STATEDIR", "LEASE", "LEASES"].contains(&first)
 }
 
 fn is_app_variable((name, _): &(OsString, OsString)) -> bool {

@@ -4,8 +4,8 @@
 //! a valid path, name or secret, and stored state may depend on it. So it is never rewritten. A
 //! `${...}` in one of the library's settings is an error, and the other forms get a warning.
 
-use partisan_proto::driver::security::is_placeholder;
 pub(crate) use partisan_proto::driver::security::unquoted;
+use partisan_proto::driver::security::{has_reference, is_placeholder};
 use toml::{Table, Value};
 
 use crate::config::file::settings_error;
@@ -26,14 +26,7 @@ pub(crate) fn refuse_references(table: &Table, prefix: &str) -> Result<(), Start
 }
 
 pub(crate) fn refuse_reference(setting: &str, text: &str) -> Result<(), StartError> {
-    // A random secret may contain these marks too, but hardly around a name.
-    let is_reference = |rest: &str| {
-        let after_name = rest.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
-        after_name.len() < rest.len()
-            && after_name.starts_with(['}', ':', '-'])
-            && after_name.contains('}')
-    };
-    if text.split("${").skip(1).any(is_reference) {
+    if has_reference(text) {
         let setting = excerpt(setting);
         let text = format!(
             "`{setting}` refers to a variable that was not expanded; write the value itself"

@@ -98,10 +98,10 @@ impl Settings {
         }
 
         let secrets = [&self.config.secret, &self.config.previous_secret];
-        let in_use = sources
-            .open_files
-            .iter()
-            .find(|(secret, _)| secrets.iter().any(|it| it.as_ref() == Some(secret)));
+        // An empty file of the previous secret counts too, because a rotation would fail on it.
+        let in_use = sources.open_files.iter().find(|(secret, _)| {
+            secrets.iter().any(|it| it.as_ref().map_or(secret.0.is_empty(), |it| it == secret))
+        });
         let key_error = || open_file_error(self.driver.tls.key.as_ref()?);
         if !self.driver.allow_open_secret_files
             && let Some(error) = in_use.map(|(_, error)| error.clone()).or_else(key_error)
@@ -182,10 +182,10 @@ mod tests {
         for (lines, expected) in cases {
             let settings = Settings::from_toml(&format!("name = 'a'\n{}", lines.concat())).unwrap();
             let error = settings.validate().err().map(|error| error.to_string());
-            let fits = error
-                .as_ref()
-                .zip(expected)
-                .map_or(error.as_deref() == expected, |(it, part)| it.contains(part));
+            let fits = match (&error, expected) {
+                (Some(error), Some(part)) => error.contains(part),
+                (error, expected) => error.is_none() && expected.is_none(),
+            };
             assert!(fits, "{lines:?}: {error:?}");
         }
     }
@@ -195,7 +195,7 @@ mod tests {
     fn a_secret_or_key_file_that_is_open_to_all_is_an_error_unless_that_is_allowed() {
         use std::os::unix::fs::PermissionsExt;
 
-        let file = tempfile::NamedTempFile::new().unwrap();
+        let [file, empty] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
         std::fs::write(&file, "a shared secret!").unwrap();
         for (mode, is_valid) in [(0o600, true), (0o660, true), (0o644, false), (0o602, false)] {
             std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
@@ -204,7 +204,10 @@ mod tests {
             let mut with_key = plain.clone();
             with_key.driver.tls.key = Some(file.path().into());
 
-            for mut settings in [plain.secret_file(&file).unwrap(), with_key] {
+            std::fs::set_permissions(&empty, PermissionsExt::from_mode(mode)).unwrap();
+            let with_previous = plain.clone().previous_secret_file(&empty).unwrap();
+
+            for mut settings in [plain.secret_file(&file).unwrap(), with_key, with_previous] {
                 assert_eq!(settings.validate().is_ok(), is_valid, "{mode:o}");
                 settings.driver.allow_open_secret_files = true;
                 settings.validate().unwrap();

@@ -149,10 +149,8 @@ impl<R> NameServers<R> {
             let response = query(&self.resolvers[server], names[candidate].clone());
             async move { (server, candidate, response.await) }
         };
-        // The server that has named an SRV target is asked for its address first.
-        let mut unasked = VecDeque::from_iter(0..self.resolvers.len());
-        unasked.make_contiguous().sort_by_key(|server| self.rank(*server, 0));
-        let mut fallback_at = Instant::now();
+        // The servers that have not heard the name yet, and when the first of them does.
+        let (mut unasked, mut fallback_at) = (self.order(), Instant::now());
         let mut responses = FuturesUnordered::new();
         // The latest candidate of each server that was asked, and when it was sent.
         let mut latest: Vec<Option<(usize, Instant)>> = vec![None; self.resolvers.len()];
@@ -164,29 +162,21 @@ impl<R> NameServers<R> {
         let mut deadline = self.is_fallback.then(|| Instant::now() + self.denial_delay);
 
         while best.as_ref().is_none_or(|(first, ..)| open.iter().any(|other| other < first)) {
-            let skips = latest.iter().enumerate().filter_map(|(server, latest)| {
-                let (candidate, sent_at) = (*latest)?;
-                Some(((*denied_at.get(candidate)?)?.max(sent_at) + GRACE, Some(server)))
-            });
             let fallback =
                 unasked.front().filter(|_| best.is_none()).map(|it| (fallback_at, Some(*it)));
-            let timer = skips.chain(fallback).chain(deadline.map(|at| (at, None))).min();
-            let response = match timer {
+            let others = fallback.into_iter().chain(deadline.map(|at| (at, None)));
+            let response = match skips(&latest, &denied_at).chain(others).min() {
                 Some((_, Some(server))) if responses.is_empty() => Err(Some(server)),
                 Some((at, lagging)) => timeout_at(at, responses.next()).await.map_err(|_| lagging),
                 None => Ok(responses.next().await),
             };
-            if let Ok(Some((server, candidate, _))) = response
-                && let Some(index) = open.iter().position(|it| *it == self.rank(server, candidate))
-            {
-                open.swap_remove(index);
-            }
-
-            // A denial of an earlier candidate is usual, and says nothing about the server.
-            if let Ok(Some((_, candidate, Err(error)))) = &response
-                && (*candidate == last || !is_denial(error))
-            {
-                fallback_at = Instant::now();
+            if let Ok(Some((server, candidate, result))) = &response {
+                let index = open.iter().position(|it| *it == self.rank(*server, *candidate));
+                _ = index.map(|index| open.swap_remove(index));
+                // A denial of an earlier candidate is usual, and says nothing about the server.
+                if matches!(result, Err(error) if *candidate == last || !is_denial(error)) {
+                    fallback_at = Instant::now();
+                }
             }
 
             let server = match response {
@@ -230,6 +220,13 @@ impl<R> NameServers<R> {
         Ok(answer)
     }
 
+    /// The order in which the servers are asked. The one that has named an SRV target is first for its address.
+    fn order(&self) -> VecDeque<usize> {
+        let mut servers = Vec::from_iter(0..self.resolvers.len());
+        servers.sort_by_key(|server| self.rank(*server, 0));
+        servers.into()
+    }
+
     fn rank(&self, server: usize, candidate: usize) -> Rank {
         Rank { candidate, is_secondhand: self.source.get().is_some_and(|source| *source != server) }
     }
@@ -252,6 +249,17 @@ impl<R> NameServers<R> {
             _ => NetError::NoConnections,
         }
     }
+}
+
+/// When each server is asked for its next candidate, because another one has denied its latest.
+fn skips(
+    latest: &[Option<(usize, Instant)>],
+    denied_at: &[Option<Instant>],
+) -> impl Iterator<Item = (Instant, Option<usize>)> {
+    latest.iter().enumerate().filter_map(|(server, latest)| {
+        let (candidate, sent_at) = (*latest)?;
+        Some(((*denied_at.get(candidate)?)?.max(sent_at) + GRACE, Some(server)))
+    })
 }
 
 /// Whether a server says that the name or its records do not exist, or refuses to look.

@@ -20,6 +20,7 @@ use partisan_proto::processes::keyed::SharedLimits;
 use partisan_proto::types::{CloseReason, Instance, Serial};
 use partisan_proto::{Address, Config, Instant, NodeId, NodeName, Notification, ProcessId};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
+use tokio::time::Instant as Clock;
 
 use crate::config::driver::DriverConfig;
 use crate::driver::broadcasts::{Bursts, QueryHandlers, Subscriptions};
@@ -298,7 +299,6 @@ impl Driver {
         let room = Arc::clone(&loop_capacity);
         let Instance { node, incarnation: birth } = core.instance();
         let config = Arc::clone(core.config());
-        let started = tokio::time::Instant::now();
         let driver = Self {
             published: ArcSwap::from_pointee(Published::first(core)),
             version: watch::Sender::new(0),
@@ -325,7 +325,7 @@ impl Driver {
             services: Services::default(),
             overviews: Overviews::default(),
             tags: Mutex::new(Tags::from_first(core.spec().tags().iter().cloned())),
-            interception: Arc::new(Interception::new(limits.delayed_messages, started)),
+            interception: Arc::new(Interception::new(limits.delayed_messages, Clock::now())),
             steady: machine.start_clock(),
             counters: DriverCounters::default(),
             protocol_counters: Mutex::new(Counters::default()),

@@ -71,7 +71,12 @@ fn a_rotation_keeps_the_connections_of_its_nodes_and_ends_the_others() {
                 net.run_for(pause);
             }
         }
-        net.run_for(Config::default().connections.handshake_timeout + SECOND);
+        // A program may set the same secret again and again.
+        for _ in 0..=Config::default().connections.handshake_timeout.as_secs() {
+            let same = net[0].node().config().secret.clone().unwrap();
+            net[0].change_secret(same, None).unwrap();
+            net.run_for(SECOND);
+        }
         assert_eq!([1, 2].map(|peer| lanes(&net, peer)), [before[0].clone(), Vec::new()]);
         assert!(net[2].node().connections().is_empty());
     }

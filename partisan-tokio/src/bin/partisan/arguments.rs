@@ -476,10 +476,12 @@ pub(crate) struct ErlangArguments {
     /// Also admit peers without a key, as `anonymous` in `peer_auth_methods` does.
     #[arg(long, requires = "keys")]
     pub(crate) allow_anonymous: bool,
-    /// Listen beyond loopback although peers need neither a key nor a certificate.
+    /// Listen beyond loopback although peers need neither a key nor a certificate. So does
+    /// PARTISAN_INSECURE=true.
     #[arg(long)]
     pub(crate) insecure: bool,
-    /// Use files with keys that every user of this machine can read or write.
+    /// Use files with keys that every user of this machine can read or write. So does
+    /// PARTISAN_DRIVER_ALLOW_OPEN_SECRET_FILES=true.
     #[arg(long)]
     pub(crate) allow_open_secret_files: bool,
 }

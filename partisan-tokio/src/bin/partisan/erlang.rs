@@ -86,8 +86,9 @@ fn settings(arguments: &ErlangArguments) -> Result<Settings, Failure> {
     });
     settings.advertise.clone_from(&arguments.advertise);
     settings.channels.clone_from(&arguments.channels);
-    settings.insecure = arguments.insecure;
-    settings.allow_open_secret_files = arguments.allow_open_secret_files;
+    settings.insecure = arguments.insecure || is_set("PARTISAN_INSECURE");
+    settings.allow_open_secret_files =
+        arguments.allow_open_secret_files || is_set("PARTISAN_DRIVER_ALLOW_OPEN_SECRET_FILES");
 
     let files = arguments.certificate.as_ref().zip(arguments.key.as_ref());
     settings.tls = files.map(|(certificate, key)| {
@@ -99,14 +100,20 @@ fn settings(arguments: &ErlangArguments) -> Result<Settings, Failure> {
     let config = &mut settings.config;
     config.declined.extend_from_slice(&arguments.decline);
     config.max_frame = arguments.max_frame.map_or(config.max_frame, |bytes| bytes as usize);
-    config.authentication = authentication(arguments)?;
+    config.authentication = authentication(arguments, settings.allow_open_secret_files)?;
     Ok(settings)
 }
 
-fn authentication(arguments: &ErlangArguments) -> Result<Option<Authentication>, Failure> {
+fn is_set(variable: &str) -> bool {
+    std::env::var(variable).is_ok_and(|value| value.trim() == "true")
+}
+
+fn authentication(
+    arguments: &ErlangArguments,
+    allows_open_files: bool,
+) -> Result<Option<Authentication>, Failure> {
     let mut files = arguments.secret_file.iter().chain(&arguments.keyring_file);
-    if let Some(error) =
-        files.find_map(|file| open_file_error(file)).filter(|_| !arguments.allow_open_secret_files)
+    if let Some(error) = files.find_map(|file| open_file_error(file)).filter(|_| !allows_open_files)
     {
         return Err(Failure::usage(format!("{error}, or pass --allow-open-secret-files")));
     }
@@ -312,6 +319,7 @@ mod tests {
         assert_eq!(keys(&options), Some(ring.or_anonymous()));
 
         assert!(read(&["--secret-file", &file("short", b"short")]).is_none());
+        assert!(read(&["--secret-file", &file("known", b"${PARTISAN_SECRET}")]).is_none());
         assert!(read(&["--secret-file", &file("long", &vec![b'k'; (1 << 20) + 1])]).is_none());
         // A user may pass the key itself in place of its path.
         assert!(!format!("{:?}", read_key(Path::new("hush hush, not a word"))).contains("hush"));

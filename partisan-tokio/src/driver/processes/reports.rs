@@ -40,7 +40,7 @@ impl Driver {
             }
             Severity::Error => {
                 counters.errors.fetch_add(1, Ordering::Relaxed);
-                let with_contents = || one_line(&format!("{report:#}"));
+                let with_contents = || one_line(format!("{report:#}"));
                 let text =
                     if self.machine.is_isolated() { with_contents() } else { one_line(report) };
                 tracing::error!(target: REPORTS, %process, report = name, about, reason, "{text}");

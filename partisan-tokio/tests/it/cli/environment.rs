@@ -135,6 +135,7 @@ fn wrong_variables_are_explained_by_the_program() {
         ("PARTISAN_DRIVER_READ_CHUNK", "0", "(set by PARTISAN_DRIVER_READ_CHUNK)"),
         ("PARTISAN_SECRET", "", "PARTISAN_SECRET is empty"),
         ("PARTISAN_SECRETS", "0123456789abcdef", "PARTISAN_SECRETS is no setting"),
+        ("PARTISAN_DRIVER_TLS_AUTHORITY", "ca.pem", "PARTISAN_DRIVER_TLS_AUTHORITY is no setting"),
     ] {
         let mut command = partisan(&["node", "--name", "a"]);
         let output = command.env(name, value).stdin(Stdio::null()).output().unwrap();
