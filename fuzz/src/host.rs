@@ -329,8 +329,11 @@ impl Driver {
     fn stop(&mut self) {
         self.host.stop(self.now, GRACE);
         self.drain();
-        self.now += GRACE;
-        self.drain();
+        // The processes get twice the grace period, and then the library's servers and the output one each.
+        for _ in 0..16 {
+            self.now += GRACE / 4;
+            self.drain();
+        }
         assert!(self.is_stopped && self.node.processes().next().is_none(), "the stop does not end");
     }
 }

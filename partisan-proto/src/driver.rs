@@ -6,7 +6,7 @@
 //! |---|---|
 //! | timeouts and load shedding of calls | [`call`] |
 //! | slow receivers of an actor's messages | [`host`] |
-//! | the phases of a graceful shutdown | [`host::Stop`] |
+//! | the phases of a graceful shutdown | [`stop::Stop`] |
 //! | the functions that every node serves | [`built_in`] |
 //! | the limit on unauthenticated connections | [`queues::Pending`] |
 //! | the log | [its contents](#what-the-log-contains) and [its components](#components-of-the-log) |
@@ -66,7 +66,7 @@
 //! | **Processes** | | |
 //! | run actors, buffer their output while a receiver applies backpressure, and never drop a signal | messages are lost, and monitors never fire | [`process_host`] |
 //! | reply to each request, including those for built-in functions | peers time out in `spawn_on` and `whereis_on` | [`Action::Serve`](crate::Action::Serve), [`built_in`] |
-//! | hand off the shards and shut the processes down gracefully before `Command::Stop` | servers do not run `terminate`, and leases are not released | [`Command::HandOver`](crate::Command::HandOver), then [`host::Stop`] |
+//! | hand off the shards and shut the processes down gracefully before `Command::Stop` | servers do not run `terminate`, and leases are not released | [`Command::HandOver`](crate::Command::HandOver), then [`stop::Stop`] |
 //! | tell peers which calls it leaves unanswered, just before `Command::Stop` | calls that never began fail with `NoConnection` | [`Node::stop_serving`](crate::Node::stop_serving) |
 //! | **Cluster** | | |
 //! | respond to the queries for its broadcast stores and cost oracles, if it has any | each query times out | [`Action::Ask`](crate::Action::Ask) |
@@ -89,7 +89,6 @@
 //! | `encrypt`, `change_secrets`, `set_process_grace`, `enable_broadcast_batches`, `let_broadcasts_wait` | Configure the node. |
 //! | `hold_place` (hidden) | Keeps a call that waits for a session in order with other traffic. |
 //! | `hold_call`, `take_held_call` (hidden) | Keep a call that a starting node holds in order with held messages, if the driver has its own call table. |
-//! | `take_spared_parents` (hidden) | Returns the processes that have outlived a linked helper at a shutdown. A driver with its own call table must refuse the calls of peers to them. |
 //! | `take_lost_casts` (hidden) | Returns and resets the count of casts that were lost during a wait. |
 //!
 //! # What the log contains
@@ -130,7 +129,7 @@ pub use crate::messaging::for_drivers::fast_path;
 #[doc(inline)]
 pub use crate::{
     membership::for_drivers::discovery,
-    node::{built_in, process_host},
+    node::{built_in, process_host, stop},
     processes::for_drivers::{call, host, mailbox},
 };
 

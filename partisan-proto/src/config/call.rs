@@ -32,7 +32,7 @@ pub struct CallConfig {
     /// Whether the calls that a shutdown leaves in a mailbox fail with
     /// [`Failure::Overloaded`](crate::types::Failure::Overloaded), which tells their callers that
     /// they are safe to retry. Otherwise they fail with the exit reason of their server, as in OTP.
-    /// Default `false`.
+    /// Default `true`.
     ///
     /// It applies to each server that exits after the node has begun to stop its processes, and also to
     /// system requests such as `stop`. The following still fail with the exit reason:
@@ -50,7 +50,7 @@ impl Default for CallConfig {
             max_asked: 1 << 16,
             max_served: 1 << 16,
             max_waiting_bytes: 256 << 20,
-            refuse_queued_at_shutdown: false,
+            refuse_queued_at_shutdown: true,
         }
     }
 }

@@ -59,6 +59,10 @@ pub struct ProcessConfig {
     ///   Beyond that, the name with the longest queue loses its newest items. Its monitors then fire and its
     ///   calls fail, with `NoProcess`, until it is registered. It still gets its older messages.
     pub hold_until_started: bool,
+    /// Like `hold_until_started`, but only for casts and messages to processes and mailboxes. A `Service` sets it,
+    /// because it always announces its start. It is no key of a settings file.
+    #[serde(skip)]
+    pub hold_messages_until_started: bool,
 }
 
 impl Default for ProcessConfig {
@@ -71,12 +75,18 @@ impl Default for ProcessConfig {
             max_timers: 1 << 20,
             max_topics: Self::DEFAULT_MAX_TOPICS,
             hold_until_started: false,
+            hold_messages_until_started: false,
         }
     }
 }
 
 impl ProcessConfig {
     pub(crate) const DEFAULT_MAX_TOPICS: usize = 100_000;
+
+    /// Whether a starting node holds anything.
+    pub(crate) const fn holds_early_mail(&self) -> bool {
+        self.hold_until_started || self.hold_messages_until_started
+    }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         within(

@@ -500,7 +500,7 @@ impl Endpoint {
     pub fn stop(&mut self, now: Instant) {
         self.set_time(now);
         self.readiness.on_stop();
-        self.host.stop(self.now, self.limits.process_grace);
+        self.host.stop(self.now, self.limits.for_stop());
         self.run_to_completion();
     }
 
@@ -508,7 +508,7 @@ impl Endpoint {
     pub fn retire(&mut self, now: Instant) {
         self.set_time(now);
         self.readiness.on_stop();
-        self.host.retire(self.now, self.limits.process_grace);
+        self.host.retire(self.now, self.limits.for_stop());
         self.run_to_completion();
     }
 
@@ -516,6 +516,12 @@ impl Endpoint {
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.node.is_stopping() && self.connections.is_empty() && self.io.is_empty()
+    }
+
+    /// What the shutdown has killed, skipped or left unsent. `None` until the node has said goodbye.
+    #[must_use]
+    pub fn shutdown_report(&self) -> Option<&crate::processes::host::ShutdownReport> {
+        self.host.shutdown_report()
     }
 
     /// Derives the node's encryption keys from its current and previous secret. Warns with
@@ -582,6 +588,7 @@ impl Endpoint {
                 self.host.handle(&mut self.node, self.now, event, &mut self.out);
                 continue;
             }
+            self.host.set_send_queues(self.connections.values().map(|it| it.queue.len()));
             match self.host.poll(self.now, &self.node) {
                 Some(event) => self.on_host_event(event),
                 None => {

@@ -15,6 +15,7 @@ use crate::connections::{FLUSH_DEADLINE, QueueLimits};
 use crate::interface::Snapshot;
 use crate::messaging::interposition::DELAYED_MESSAGES;
 use crate::node::process_host::HostOptions;
+use crate::node::stop::StopLimits;
 use crate::processes::behaviour::TimeOfDay;
 use crate::processes::host::PROCESS_GRACE;
 use crate::services::leases::Clocks;
@@ -150,7 +151,7 @@ pub struct Limits {
     /// How long a graceful close may take to flush the send queue and to see the peer close its
     /// side. Default 5 s.
     pub flush_deadline: Duration,
-    /// How long processes may take to exit at shutdown before they are killed. Default 5 s.
+    /// See [`StopLimits::process_grace`]. Default 5 s.
     pub process_grace: Duration,
     /// The maximum number of actor steps in one turn. Default 1,024.
     pub turn_steps: usize,
@@ -175,6 +176,10 @@ impl Default for Limits {
 }
 
 impl Limits {
+    pub(super) fn for_stop(&self) -> StopLimits {
+        StopLimits { flush_deadline: self.flush_deadline, ..self.process_grace.into() }
+    }
+
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         let counts = [
             ("limits.queue.payload_bytes", self.queue.payload_bytes),

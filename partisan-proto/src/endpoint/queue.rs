@@ -44,6 +44,11 @@ impl SendQueue {
         }
     }
 
+    /// How many bytes are not written yet.
+    pub(super) const fn len(&self) -> usize {
+        self.control.len() + self.payloads.len() + self.batch.len() - self.written
+    }
+
     pub(super) const fn is_empty(&self) -> bool {
         self.control.is_empty() && self.payloads.is_empty() && self.written == self.batch.len()
     }

@@ -233,7 +233,11 @@ impl Endpoint {
             Phase::Flushing { .. } | Phase::Lingering => return,
         }
 
-        self.set_deadline(id, Some(self.now + self.limits.flush_deadline));
+        let deadline = self.now + self.limits.flush_deadline;
+        self.set_deadline(
+            id,
+            Some(self.host.shutdown_deadline().map_or(deadline, |it| it.min(deadline))),
+        );
         self.blocked.remove(&id);
         // Keep reading, to see when the peer closes its side.
         self.next_reads.insert(id);

@@ -305,13 +305,6 @@ pub enum Change {
     OnDemand(Box<OnDemandChange>),
     /// The removal of this node concerns an earlier run, so others may join it as a seed again.
     RemovedWhileDown,
-
-    /// A shutdown has ended a process, and lets its supervised parent run on.
-    #[doc(hidden)]
-    ParentSpared {
-        /// The parent.
-        process: Serial,
-    },
 }
 
 /// A message or an acknowledgement to be relayed through other nodes.

@@ -153,7 +153,7 @@ pub enum Command {
     /// [`CommandError::Stopping`](crate::CommandError::Stopping).
     Stop,
     /// Hand off all shards of [keyed servers](crate::processes::keyed), and accept no new ones.
-    /// This is the first step of a [graceful shutdown](crate::processes::host::Stop). The reply is
+    /// This is the first step of a [graceful shutdown](crate::driver::stop::Stop). The reply is
     /// [`Answer::Done`](crate::Answer::Done), immediately.
     /// [`Node::is_handing_over`](crate::Node::is_handing_over) is true until all keyed servers
     /// exit.

@@ -66,7 +66,7 @@ impl Node {
     /// [`Node::has_unsent_calls`].
     #[must_use]
     pub fn has_unsent_broadcasts(&self) -> bool {
-        self.broadcast.has_unsent(self.me.instance, &self.routes)
+        self.broadcast.unsent(self.me.instance, &self.routes) > 0
     }
 
     /// Which node holds this node's broadcasts back, and which ones it skips.

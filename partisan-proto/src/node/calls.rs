@@ -126,7 +126,6 @@ impl OptionalComponents {
     ) {
         self.apply_to_calls(cx, connections, |calls| match change {
             Change::ProcessEnded { process, reason } => calls.on_process_ended(*process, reason),
-            Change::ParentSpared { process } => calls.refuse_peers(*process),
             Change::LaneClosed { node, connection } => {
                 calls.on_closed_to(*node, |route| route.connection == *connection);
             }

@@ -2,7 +2,7 @@
 //!
 //! 1. The routers of keyed servers release their shards, each within the grace period of its server
 //!    kind. All other processes keep running, because a final handler may need them.
-//!    [`Command::HandOver`] completes here, and [`Stop`](crate::processes::host::Stop) performs the
+//!    [`Command::HandOver`] completes here, and [`Stop`](crate::driver::stop::Stop) performs the
 //!    rest of a graceful shutdown.
 //! 2. Lease holders are asked to exit, and are killed after the process grace period. The lease
 //!    server grants no new leases. The node withdraws from the roster. The routers wait until their
@@ -23,13 +23,15 @@ use super::Node;
 use super::parts::Parts;
 use crate::interface::declaration::Declaration;
 use crate::interface::{Action, Answer, Command, Context, ReachNews, Signal, Timer};
-use crate::processes::host::{Notice, UNSENT_TIMEOUT};
+use crate::processes::host::Notice;
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, ExitReason, Instant, ProcessId, Serial, Ticket, TimerId};
 use crate::wire::StableHasher;
 
 /// How often the node checks the progress of a handover.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a leave waits for queued requests and replies to be sent.
+const UNSENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the lease server gets to return the last holder's votes.
 const VOTE_RETURN_DELAY: Duration = Duration::from_millis(100);
 /// The maximum number of commands that wait for a handover. Exceeding it completes the handover
@@ -47,6 +49,8 @@ pub(super) struct Departure {
     asked: OrderedSet<Serial>,
     /// Whether the node is shutting down, and so will not acquire shards again.
     is_final: bool,
+    /// Whether a router has a grace period that the application has set.
+    has_explicit_grace: bool,
     /// [`Command::Leave`] and the commands that must follow it.
     commands: Vec<(Ticket, Command)>,
     /// The topic server, while it has publications that must be sent first.
@@ -67,14 +71,20 @@ impl Node {
         let phase = self.optional.get().and_then(|parts| parts.departure.phase);
         matches!(phase, Some(Phase::Shards { .. }))
     }
+
+    /// Whether the application has set how long some keyed servers may take in a handover.
+    pub(crate) fn has_explicit_handover(&self) -> bool {
+        self.optional.get().is_some_and(|parts| parts.departure.has_explicit_grace)
+    }
 }
 
 impl Departure {
     pub(super) fn fingerprint(&self, hasher: &mut StableHasher) {
-        let Self { phase, unconfirmed, asked, is_final, commands, publisher } = self;
+        let Self { phase, unconfirmed, asked, is_final, has_explicit_grace, commands, publisher } =
+            self;
         publisher.iter().for_each(|server| server.hash(hasher));
         if phase.is_some() || *is_final {
-            (phase, unconfirmed, asked, is_final).hash(hasher);
+            (phase, unconfirmed, asked, is_final, has_explicit_grace).hash(hasher);
             commands.iter().for_each(|(ticket, _)| ticket.hash(hasher));
         }
     }
@@ -134,9 +144,18 @@ impl Parts<'_> {
         }
     }
 
-    pub(super) fn on_confirmation(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+    pub(super) fn on_confirmation(
+        &mut self,
+        cx: &mut Context<'_>,
+        timer: TimerId,
+        is_complete: bool,
+    ) {
         self.fire_at_once(cx, timer, Bytes::new());
-        self.optional.get_or_create(cx).departure.unconfirmed.remove(&timer.owner);
+        let departure = &mut self.optional.get_or_create(cx).departure;
+        match is_complete {
+            true => _ = departure.unconfirmed.remove(&timer.owner),
+            false => departure.has_explicit_grace = true,
+        }
         self.continue_departure(cx);
     }
 
@@ -212,8 +231,8 @@ impl Parts<'_> {
     /// Completes the handover in progress, and runs the commands that were waiting for it.
     pub(super) fn finish_departure(&mut self, cx: &mut Context<'_>) {
         let Some(parts) = self.optional.get_mut() else { return };
-        let Departure { is_final, publisher, .. } = parts.departure;
-        let idle = Departure { is_final, publisher, ..Departure::default() };
+        let Departure { is_final, has_explicit_grace, publisher, .. } = parts.departure;
+        let idle = Departure { is_final, has_explicit_grace, publisher, ..Departure::default() };
         let Departure { commands, .. } = mem::replace(&mut parts.departure, idle);
         cx.timers.cancel(Timer::HandOver);
 
@@ -309,7 +328,7 @@ impl Parts<'_> {
     /// connection counts too, because a multithreaded driver queues its own calls outside the node.
     fn has_unsent(&self, cx: &Context<'_>) -> bool {
         let mut connections = cx.routes.sessions().flat_map(|peer| peer.connections());
-        self.optional.has_unsent(cx.routes)
+        self.optional.unsent(cx.routes) > 0
             || connections.any(|it| self.transport.connections.is_congested(it))
     }
 }

@@ -17,6 +17,7 @@ mod parts;
 pub mod process_host;
 pub mod readiness;
 mod startup;
+pub mod stop;
 mod transport;
 
 use alloc::boxed::Box;
@@ -38,7 +39,6 @@ pub use crate::membership::start::NodeOptions;
 use crate::membership::{JoinInfo, Manager, Views};
 use crate::messaging::broadcast::{BroadcastTree, Broadcasts};
 use crate::processes::ProcessCounts;
-use crate::processes::host::Stop;
 use crate::types::Random;
 use crate::types::log::{NodeNames, is_enabled};
 use crate::types::rtt::RttEstimator;
@@ -444,30 +444,24 @@ impl Node {
         ProcessId { node, birth, serial: Serial::NODE }
     }
 
-    /// Records that the driver has begun the [`Stop`] of all processes, so that supervised parents can outlive
-    /// their linked processes. Only the first call counts.
-    pub fn on_processes_stopping(&mut self, stop: &Stop) {
-        if self.optional.get().is_none_or(|it| it.processes.parents.is_stopping()) {
-            return;
-        }
-        let can_spare = stop.can_spare_parents(|process| self.shutdown_signal(process).is_some());
+    /// Records that a [shutdown](crate::driver::stop::Stop) has begun to stop the processes.
+    pub fn on_processes_stopping(&mut self) {
         if let Some(optional) = self.optional.get_mut() {
-            optional.processes.parents.on_stopping(can_spare);
+            optional.processes.is_stopping = true;
             optional.calls.table.on_stopping();
         }
     }
 
-    /// The supervised processes that outlive a linked one only because of [`Node::on_processes_stopping`].
-    /// Pass them to [`Stop::observe_with`].
-    pub fn spared_parents(&self) -> impl Iterator<Item = Serial> {
-        self.optional.get().into_iter().flat_map(|it| it.processes.parents.spared())
+    pub(crate) fn linked_parent(&self, serial: Serial) -> Option<Serial> {
+        self.optional.get()?.processes.linked_parent(ProcessId { serial, ..self.own_process() })
     }
 
-    /// Takes the parents that were spared since the last call. A driver with its own call table passes
-    /// each to `Calls::refuse_peers`.
-    #[doc(hidden)]
-    pub fn take_spared_parents(&mut self) -> Vec<Serial> {
-        self.optional.get_mut().map(|it| it.processes.parents.take_new()).unwrap_or_default()
+    /// What a shutdown waits for: the frames that wait for a connection, the messages without an acknowledgment
+    /// whose nodes may be reachable, and the broadcasts that neighbors still need.
+    pub(crate) fn output_backlog(&self) -> (usize, usize, usize) {
+        let unacknowledged = self.optional.get().map_or(0, |parts| parts.deliveries.awaited());
+        let broadcasts = self.broadcast.unsent(self.me.instance, &self.routes);
+        (self.optional.unsent(&self.routes), unacknowledged, broadcasts)
     }
 
     /// The signal that asks a process to exit during a graceful shutdown. `None` if the process
@@ -530,7 +524,7 @@ impl Node {
     /// about to connect.
     #[must_use]
     pub fn has_unsent_calls(&self) -> bool {
-        self.optional.has_unsent(&self.routes)
+        self.optional.unsent(&self.routes) > 0
     }
 
     /// All timers that are set, in the order in which they will fire.

@@ -199,15 +199,16 @@ impl Optional {
             || parts.departure.publisher.is_some_and(|server| parts.processes.is_alive(server))
     }
 
-    /// Whether anything is waiting for a session on demand or a lane, or a call frame or a monotonic
-    /// value is queued under backpressure. A member that has not connected may be dead, so its queue
+    /// Counts what is waiting for a session on demand or a lane, and the call frames and monotonic values
+    /// under backpressure. A member that has not connected may be dead, so its queue
     /// counts only for the messages of processes, whose sends have succeeded.
-    pub(super) fn has_unsent(&self, routes: &Routes) -> bool {
-        self.get().is_some_and(|OptionalComponents { waiting, calls, deliveries, .. }| {
-            waiting.queues.keys().any(|node| !routes.is_connecting(*node))
-                || waiting.has_process_messages()
-                || calls.table.delays_shutdown(routes)
-                || deliveries.has_unsent_values()
+    pub(super) fn unsent(&self, routes: &Routes) -> usize {
+        self.get().map_or(0, |OptionalComponents { waiting, calls, deliveries, .. }| {
+            let queues = waiting.queues.iter().filter(|(node, _)| !routes.is_connecting(**node));
+            queues.map(|(_, (queue, _))| queue.len().max(1)).sum::<usize>()
+                + usize::from(waiting.has_process_messages())
+                + calls.table.unsent_frames(routes)
+                + usize::from(deliveries.has_unsent_values())
         })
     }
 }

@@ -35,7 +35,7 @@ impl Parts<'_> {
     /// Finishes a step: propagates its changes, and keeps its frames from overtaking queued calls.
     pub(super) fn finish(&mut self, cx: &mut Context<'_>) {
         self.propagate_changes(cx);
-        if cx.config.processes.hold_until_started {
+        if cx.config.processes.holds_early_mail() {
             self.handle_released(cx);
         }
         if let Some(optional) = self.optional.get_mut() {
@@ -173,7 +173,7 @@ impl Parts<'_> {
     fn on_frame(&mut self, cx: &mut Context<'_>, source: Source, frame: Frame) {
         let Source { peer, connection, channel } = source;
         let route = CallRoute { peer: peer.node, connection };
-        let frame = match cx.config.processes.hold_until_started {
+        let frame = match cx.config.processes.holds_early_mail() {
             true => self.hold_call(cx, None, route, frame),
             false => Some(frame),
         };
@@ -607,10 +607,10 @@ impl Parts<'_> {
             }
 
             // Handover confirmations and death reports are encoded as timers with special targets.
-            ProcessAct::SendAfter { number, ref target, .. }
+            ProcessAct::SendAfter { number, ref target, ref payload, .. }
                 if Notice::is_confirmation(target, cx.me.instance.node) =>
             {
-                self.on_confirmation(cx, TimerId { owner: process, number });
+                self.on_confirmation(cx, TimerId { owner: process, number }, payload.is_empty());
             }
             ProcessAct::SendAfter { number, ref target, ref payload, .. }
                 if Notice::is_unsent_report(target, cx.me.instance.node) =>

@@ -14,7 +14,7 @@ impl Node {
     /// [`ProcessConfig::hold_until_started`](crate::config::ProcessConfig::hold_until_started).
     #[must_use]
     pub fn is_starting(&self) -> bool {
-        self.config.processes.hold_until_started
+        self.config.processes.holds_early_mail()
             && self.optional.get().is_none_or(|parts| !parts.processes.early_mail.has_started())
     }
 
@@ -81,7 +81,7 @@ impl Node {
 
 impl Parts<'_> {
     pub(super) fn finish_startup(&mut self, cx: &mut Context<'_>) {
-        if cx.config.processes.hold_until_started {
+        if cx.config.processes.holds_early_mail() {
             self.optional.processes(cx).early_mail.finish_startup();
             self.handle_released(cx);
         }
@@ -90,7 +90,7 @@ impl Parts<'_> {
     /// Delivers a peer's plain message, unless it must wait for its name.
     #[inline]
     pub(super) fn deliver_or_hold(&mut self, cx: &mut Context<'_>, message: Delivery) {
-        if !cx.config.processes.hold_until_started {
+        if !cx.config.processes.holds_early_mail() {
             return cx.act(Action::Deliver(message));
         }
         if let Some(Early::Message(message)) =

@@ -78,6 +78,7 @@ pub mod overview;
 mod process;
 mod report;
 pub(crate) mod retry;
+mod shutdown_report;
 mod solo;
 pub mod streams;
 #[cfg(test)]

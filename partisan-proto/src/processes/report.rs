@@ -114,15 +114,8 @@ pub enum Report {
         child: String,
         /// Its process.
         process: ProcessId,
-    },
-    /// The grace period of a shutdown has ended before a supervisor had stopped all its children,
-    /// so they are killed.
-    #[non_exhaustive]
-    GraceUsedUp {
-        /// The child of its tree that took the longest to stop.
-        child: String,
-        /// How long that child took.
-        took: Duration,
+        /// The `Shutdown` timeout that the application has set for it.
+        timeout: Option<Duration>,
     },
     /// A child starts although its predecessor has not been dropped yet.
     #[non_exhaustive]
@@ -292,12 +285,8 @@ pub enum Report {
         /// The server that has not replied, as `kind/key`.
         callee: String,
     },
-    /// A shutdown has ended processes in the middle of their handlers.
-    #[non_exhaustive]
-    HandlersCut {
-        /// How many handlers did not finish.
-        count: usize,
-    },
+    /// A shutdown has killed, skipped or left unsent something.
+    ShutdownCut(alloc::boxed::Box<super::shutdown_report::ShutdownReport>),
     /// The group server has lacked another node's changes for a minute without progress. This is reported once,
     /// and is among the warnings of the node's overview for as long as it lasts.
     #[non_exhaustive]
@@ -332,8 +321,6 @@ impl Report {
                 Severity::Progress
             }
             Self::Unexpected { .. }
-            | Self::GraceUsedUp { .. }
-            | Self::HandlersCut { .. }
             | Self::DirectoryBehind { .. }
             | Self::PredecessorLingers { .. }
             | Self::IncompatibleCall { .. }
@@ -370,8 +357,7 @@ impl Report {
             Self::ChildEnded { .. } => "child_ended",
             Self::ChildNotShutDown { .. } => "child_not_shut_down",
             Self::ChildStopping { .. } => "child_stopping",
-            Self::GraceUsedUp { .. } => "grace_used_up",
-            Self::HandlersCut { .. } => "handlers_cut",
+            Self::ShutdownCut(_) => "shutdown_cut",
             Self::PredecessorLingers { .. } => "predecessor_lingers",
             Self::TooManyRestarts { .. } => "too_many_restarts",
             Self::OutputLimit { .. } => "output_limit",
@@ -402,7 +388,6 @@ impl Report {
             | Self::ChildEnded { child, .. }
             | Self::ChildNotShutDown { child, .. }
             | Self::ChildStopping { child, .. }
-            | Self::GraceUsedUp { child, .. }
             | Self::PredecessorLingers { child, .. }
             | Self::TooManyRestarts { child, .. } => Some(child),
             Self::HandlerCrashed { handler, .. } => Some(&handler.kind),
@@ -454,18 +439,7 @@ impl Report {
                  {period:?}"
             ),
 
-            Self::HandlersCut { count } => write!(
-                f,
-                "the shutdown cut {count} of the running handlers short; end long polls when the \
-                 node stops, or raise `driver.process_grace`"
-            ),
             Self::ChildStopping { child, .. } => write!(f, "child `{child}` is stopping"),
-            Self::GraceUsedUp { child, took } => write!(
-                f,
-                "child `{child}` took {took:.1?} to stop, and `driver.process_grace` is used up, so \
-                 the remaining children are killed without finishing `terminate`; raise that \
-                 setting, or lower the child's `Shutdown::After`"
-            ),
             Self::PredecessorLingers { child, waited } => write!(
                 f,
                 "child `{child}` starts although its predecessor was not dropped within \
@@ -589,15 +563,14 @@ impl fmt::Display for Report {
                  of calls, because a server that awaits a reply handles no other call"
             ),
             Self::DirectoryBehind { node, others } => fmt_directory_behind(f, node, *others),
+            Self::ShutdownCut(report) => write!(f, "{report}"),
 
             Self::ChildStarted { .. }
             | Self::ChildNotStarted { .. }
             | Self::ChildEnded { .. }
             | Self::ChildNotShutDown { .. }
             | Self::ChildStopping { .. }
-            | Self::GraceUsedUp { .. }
             | Self::PredecessorLingers { .. }
-            | Self::HandlersCut { .. }
             | Self::TooManyRestarts { .. } => self.fmt_child(f),
 
             Self::KeyCrashed { .. }

@@ -18,7 +18,8 @@ impl Node {
     /// the drain.
     ///
     /// # Errors
-    /// [`RequestError`]. The drain continues after a timeout; call this again to wait for it. A
+    /// [`RequestError`]. The drain continues after a timeout; call this again to wait for it. If it has killed
+    /// a server, it fails with [`Failure::Exited`](crate::calls::Failure::Exited) once it is over. A
     /// node without this kind replies [`Failure::NoProcess`](crate::calls::Failure::NoProcess).
     pub async fn drain(
         &self,

@@ -1,6 +1,7 @@
 //! The ways to stop a node.
 
 use partisan_proto::Command;
+use partisan_proto::driver::host::ShutdownReport;
 
 use crate::api::Node;
 use crate::driver::event_loop::LoopRequest;
@@ -10,10 +11,9 @@ use crate::types::error::NodeError;
 impl Node {
     /// Shuts the node down gracefully without leaving the cluster, so that it can rejoin later.
     ///
-    /// The node stops being ready, hands off its shards, and stops its processes in a defined
-    /// [order](partisan_proto::driver::host::Stop). Then it flushes its send queues, notifies
-    /// its peers, and waits for all its tasks, each within the configured deadlines. A second call
-    /// waits for the first one to finish.
+    /// The node stops being ready, hands off its shards, stops its processes, sends its output and notifies its
+    /// peers, all [within one deadline](partisan_proto::driver::stop::Stop). [`Node::shutdown_report`] says what it
+    /// had to cut. A second call waits for the first one to finish.
     ///
     /// # Cancel safety
     /// If the future is dropped, a shutdown that has begun continues. Call this again to wait for
@@ -23,6 +23,13 @@ impl Node {
         // An error means that the node is already stopping, so just wait for it to finish.
         let _ = self.command(Command::Stop).await;
         self.stopped().await;
+    }
+
+    /// What the graceful shutdown has killed, skipped or left unsent. `None` until the node has stopped, and
+    /// after an abort.
+    #[must_use]
+    pub fn shutdown_report(&self) -> Option<ShutdownReport> {
+        self.driver.shutdown.report.lock().clone().filter(|_| self.driver.has_stopped())
     }
 
     /// Decommissions the node. This is like [`Node::shutdown`], but the node also leaves its

@@ -6,6 +6,7 @@ use partisan_proto::config::duration_text;
 use partisan_proto::driver::host::PROCESS_GRACE;
 use partisan_proto::driver::mailbox::{Load, OVERFLOW_BYTES};
 use partisan_proto::driver::queues::{FLUSH_DEADLINE, QueueLimits};
+use partisan_proto::driver::stop::SHUTDOWN_GRACE;
 use partisan_proto::messaging::interposition::DELAYED_MESSAGES;
 use partisan_proto::types::ConfigError;
 use serde::{Deserialize, Serialize};
@@ -64,12 +65,11 @@ pub struct DriverConfig {
     /// connections that deliver such messages, and processes wait. Default 16 MiB.
     pub loop_bytes: usize,
     /// How long a gracefully closing connection may take to flush its queue and see the peer close
-    /// its side. Default 5 s.
+    /// its side. A shutdown also gives up on output that has not shrunk for this long. Default 5 s.
     #[serde(with = "duration_text")]
     pub flush_deadline: Duration,
-    /// How long a shutdown waits in total for connections to close before it drops them. If this is
-    /// at least twice `flush_deadline`, every connection gets its full deadline. A shutdown or an
-    /// abort also waits this long for a write of the membership, but at least 5 s. Default 12 s.
+    /// The part of a shutdown's deadline that is for sending the output and closing the connections. Slow processes
+    /// may use all but 3 s of it. An abort waits this long for a write of the membership, but at least 5 s. Default 12 s.
     #[serde(with = "duration_text")]
     pub shutdown_grace: Duration,
     /// The maximum number of accepted connections that are handshaking or closing. At this limit
@@ -79,8 +79,8 @@ pub struct DriverConfig {
     /// The timeout for one query to the application's broadcast store or cost oracle. Default 5 s.
     #[serde(with = "duration_text")]
     pub answer_deadline: Duration,
-    /// The shutdown grace period for processes that trap exits, and for running functions and
-    /// handlers. They are killed when it expires. Default 5 s.
+    /// How long a process may make no progress at a shutdown before the others go on without it. Default 5 s. With
+    /// any other value, the remaining processes are killed after twice that time.
     #[serde(with = "duration_text")]
     pub process_grace: Duration,
     /// The maximum number of concurrent calls to registered functions: 1 to 1,048,576. Further
@@ -139,7 +139,7 @@ impl Default for DriverConfig {
             overflow_bytes: OVERFLOW_BYTES,
             loop_bytes: 16 << 20,
             flush_deadline: FLUSH_DEADLINE,
-            shutdown_grace: Duration::from_secs(12),
+            shutdown_grace: SHUTDOWN_GRACE,
             accept_backlog: 1024,
             answer_deadline: Duration::from_secs(5),
             process_grace: PROCESS_GRACE,

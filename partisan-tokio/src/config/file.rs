@@ -56,6 +56,7 @@ pub struct SettingsFile {
     pub leases: Option<LeaseOptions>,
     /// How long the application's work may continue after a shutdown is requested.
     pub stop_grace: Duration,
+    pub(crate) has_explicit_stop_grace: bool,
     /// The file from which the secret in `settings` was read.
     pub secret_file: Option<PathBuf>,
     /// The file from which the previous secret was read.
@@ -149,6 +150,7 @@ impl Keys {
             http_public_page: self.http_public_page,
             leases,
             stop_grace: self.stop_grace.unwrap_or(STOP_GRACE),
+            has_explicit_stop_grace: self.stop_grace.is_some(),
             secret_file,
             previous_secret_file,
             unknown_variables,

@@ -52,7 +52,7 @@ use crate::io::network::stream::Stream;
 use crate::io::priority::sleep_until;
 use crate::io::tls::secret::NewSecrets;
 use crate::types::id_hasher::BuildIdHasher;
-use crate::types::panics::{caught, drop_contained, log_panic};
+use crate::types::panics::{drop_contained, log_panic};
 use crate::types::scheduling::yield_once;
 use crate::types::send_gate::Guarded;
 
@@ -582,7 +582,10 @@ impl EventLoop {
     /// Shuts down gracefully: connections flush their queues within their deadline, and the final
     /// state is persisted.
     async fn end(&mut self) {
-        let store_deadline = sleep(self.driver.limits.store_grace());
+        let shutdown_grace = self.driver.limits.shutdown_grace;
+        let now = self.driver.clock();
+        let time_left = self.processes.shutdown_deadline.map_or(shutdown_grace, |at| at.since(now));
+        let store_deadline = sleep(self.driver.limits.store_grace().min(time_left));
         self.helpers.shutdown().await;
         self.processes.close();
         for connection in self.connections.values() {
@@ -592,12 +595,10 @@ impl EventLoop {
 
         let tasks = &mut self.tasks;
         let all = async { while tasks.join_next().await.is_some() {} };
-        let grace = self.driver.limits.shutdown_grace;
-        if tokio::time::timeout(grace, all).await.is_err() {
-            let text = "connections were dropped: not flushed within the shutdown grace";
-            caught(|| tracing::warn!("{text}"));
-        }
+        let grace = shutdown_grace.min(time_left);
+        _ = tokio::time::timeout(grace, all).await;
         self.tasks.shutdown().await;
+        self.report_shutdown();
         tokio::join!(self.processes.end_tasks(grace), self.driver.functions.end_tasks(grace));
 
         if let Some(store) = self.store.take() {
@@ -606,6 +607,7 @@ impl EventLoop {
     }
 
     async fn abort(&mut self) {
+        self.driver.shutdown.is_aborted.store(true, Ordering::Release);
         let store_deadline = sleep(self.driver.limits.store_grace());
         if let Some(store) = &mut self.store {
             store.cancel().await;

@@ -264,8 +264,8 @@ impl Actor for Inspected {
         self.server.lock().next_awaited(from)
     }
 
-    fn only_supervises(&self) -> bool {
-        self.server.lock().only_supervises()
+    fn workload(&self) -> Option<partisan_proto::driver::host::Workload> {
+        self.server.lock().workload()
     }
 
     fn stops_its_children(&self) -> bool {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use super::processes::canceled_spawns::CanceledSpawns;
+use super::processes::stopping::ShutdownState;
 use arc_swap::ArcSwap;
 use partisan_proto::connections::Counters;
 use partisan_proto::driver::built_in::Tags;
@@ -177,6 +178,7 @@ pub(crate) struct Driver {
     pub(super) wanted: RequestedSessions,
 
     // The node's life cycle.
+    pub(crate) shutdown: ShutdownState,
     /// Becomes true when the node has stopped.
     pub(crate) stopped: watch::Sender<bool>,
     /// The same as `stopped`, but cheap enough to read for every message.
@@ -292,11 +294,10 @@ impl Driver {
     ) -> (Arc<Self>, mpsc::Sender<LoopRequest>, LoopQueues) {
         let Prepared { limits, machine, disk, tls, readiness, recovered, state_dir, claim, bound } =
             prepared;
-        let loop_capacity = Arc::new(Semaphore::new(limits.loop_bytes));
+        let room = Arc::new(Semaphore::new(limits.loop_bytes));
         let send_gate = SendGate::default();
         let (queues, events, requests, sender) = LoopQueues::open(&send_gate);
 
-        let room = Arc::clone(&loop_capacity);
         let Instance { node, incarnation: birth } = core.instance();
         let config = Arc::clone(core.config());
         let driver = Self {
@@ -310,6 +311,7 @@ impl Driver {
             is_starting: AtomicBool::new(core.is_starting()),
             is_stopping: AtomicBool::new(false),
             death: Death::default(),
+            shutdown: ShutdownState::default(),
             calls: CallTables::new(config.calls.clone(), core.instance()),
             spans: Spans::new(core.spec().name().to_string(), machine.root_span()),
             handled: CallMetrics::new(),
@@ -318,6 +320,7 @@ impl Driver {
             mailboxes: Arc::new(Mailboxes::new(&limits, birth)),
             subscriptions: Arc::new(Subscriptions::new(&limits, &config.broadcast)),
             query_handlers: Arc::new(QueryHandlers::new(limits.answer_deadline, &config.broadcast)),
+            loop_capacity: Arc::clone(&room),
             operations: OperationSender::new(sender, send_gate.clone(), room, limits.loop_bytes),
             own: Arc::new(ProcessState::new(ProcessId { node, birth, serial: Serial::NODE }, 1, 1)),
             serials: AtomicU64::new(Serial::NODE.0),
@@ -357,7 +360,6 @@ impl Driver {
             events,
             requests: requests.downgrade(),
             send_gate,
-            loop_capacity,
             run_capacity: Arc::new(Semaphore::new(super::connections::MAX_QUEUED_RUN_MESSAGES)),
         };
         (Arc::new(driver), requests, queues)

@@ -169,6 +169,11 @@ impl Machine {
         self.0.is_some()
     }
 
+    /// Whether a connection whose task is dropped still writes. In a simulation, that is a crash.
+    pub(crate) const fn writes_at_exit(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Whether a node may start threads. They would make a simulation nondeterministic.
     pub(crate) const fn can_spawn_threads(&self) -> bool {
         self.0.is_none()

@@ -54,7 +54,7 @@ use task::{Task, Work, stop_signal};
 /// `service`.
 ///
 /// The node is not [ready](Node::ready) until you call [`Service::run`] or [`Service::run_with`],
-/// so start your servers before that. When this value is dropped, the node stops in the background.
+/// so start your servers before that. Until then, it holds the casts and messages for names that are not registered yet. When this value is dropped, the node stops in the background.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -107,10 +107,11 @@ use task::{Task, Work, stop_signal};
 ///
 /// 1. The node is no longer [ready](Node::ready), and [`Service::stopping`] completes.
 /// 2. The future passed to [`Service::run_with`] gets `stop_grace` to finish, while the node keeps
-///    running.
-/// 3. The node hands off its keyed servers and stops, as in [`Node::shutdown`].
+///    running. It is then dropped, if you have set `stop_grace` or never called [`Service::stopping`].
+/// 3. The node stops, as in [`Node::shutdown`]. Work that still runs may use it for another 17 s, though its
+///    servers stop meanwhile.
 ///
-/// A second signal stops the node immediately. If a signal started the shutdown and the application
+/// A second signal stops the node immediately, unless it comes within a second of the first. If a signal started the shutdown and the application
 /// has not run the service by the end of these steps, the process exits. After the shutdown,
 /// signals have no effect unless you set [`ServiceOptions::exit_within`]. SIGHUP reloads the
 /// settings.
@@ -209,6 +210,7 @@ impl Service {
     /// Returns a future that completes when the [shutdown](Service#the-stop) begins. Pass it to
     /// your web server, so that it stops accepting requests.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.work.is_told.store(true, std::sync::atomic::Ordering::Release);
         self.host.stop.clone().cancelled_owned()
     }
 
@@ -228,7 +230,7 @@ impl Service {
     }
 
     /// Like [`Service::run`], but also runs the application's `work`. The node shuts down when the
-    /// work completes. Work that outlasts `stop_grace` is dropped, which is not an error.
+    /// work completes. Work that outlasts [the shutdown](Service#the-stop) is dropped, which is not an error.
     ///
     /// # Errors
     /// The error that `work` returns, after the node has stopped.
@@ -295,6 +297,7 @@ impl Service {
         let mut settings = plan.settings.clone();
         // `Components` runs discovery instead of the node, so that a reload can replace it.
         settings.driver.discovery = DiscoveryConfig::default();
+        settings.config.processes.hold_messages_until_started = true;
         let (node, events) = tokio::select! {
             biased;
             started = Node::start_built_in(settings, Components::will_discover(&plan)) => started?,

@@ -13,6 +13,9 @@ pub trait Operator: Debug + Send + Sync {
     #[doc(alias = "notify")]
     fn tell(&self, text: &str);
 
+    /// Reports what the node has logged already, if that log goes nowhere.
+    fn tell_unless_logged(&self, _text: &str) {}
+
     /// Sets the log level if one is given, and returns the current level. Returns `None` if the
     /// application controls the log.
     fn log_level(&self, _level: Option<LogLevel>) -> Option<LogLevel> {
@@ -35,6 +38,12 @@ impl ApplicationLog {
 }
 
 impl Operator for ApplicationLog {
+    fn tell_unless_logged(&self, text: &str) {
+        if self.is_missing() {
+            self.tell(text);
+        }
+    }
+
     fn tell(&self, text: &str) {
         let text = text.strip_prefix("! ").unwrap_or(text);
         if self.is_missing() {

@@ -32,6 +32,7 @@ pub struct Plan {
     pub(super) http: Option<HttpOptions>,
     pub(super) leases: Option<LeaseOptions>,
     pub(super) stop_grace: Duration,
+    pub(super) has_explicit_stop_grace: bool,
     /// The `[app]` table, kept so that a reload can list what has changed in it.
     pub(super) app: Table,
     /// Warnings about the settings, which the operator should see before the node serves traffic.
@@ -124,6 +125,7 @@ impl Plan {
             }),
             leases: file.leases,
             stop_grace: file.stop_grace,
+            has_explicit_stop_grace: file.has_explicit_stop_grace,
             app: Table::new(),
             warnings,
             unlogged,

@@ -35,7 +35,7 @@ pub async fn start<T>(
     on_start: impl FnOnce(&Node, EventStream) -> T,
 ) -> Result<(Service, Host, T), ServiceError> {
     let limits = &plan.settings.driver;
-    // Behind a stuck child, its siblings get a second grace period. `FIXED_PHASES` has the default one.
+    // The processes get two grace periods. `FIXED_PHASES` has the default one.
     let extension = limits.process_grace.saturating_sub(PROCESS_GRACE);
     let processes = limits.process_grace.saturating_add(extension);
     let configured = processes.saturating_add(limits.store_grace());

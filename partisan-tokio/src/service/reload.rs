@@ -40,6 +40,7 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
     }
     plan.join.clone_from(&new.join);
 
+    plan.has_explicit_stop_grace = new.has_explicit_stop_grace;
     if plan.stop_grace != new.stop_grace {
         plan.stop_grace = new.stop_grace;
         notes.push("new stop_grace".into());

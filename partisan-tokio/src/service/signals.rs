@@ -1,6 +1,11 @@
 //! Signal handling.
 
+use std::time::Duration;
+
 use super::ServiceError;
+
+/// A signal that repeats within this time is the same request. `timeout` and scripts deliver one twice.
+const REPEAT_TIME: Duration = Duration::from_secs(1);
 
 /// What a signal asks the node to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,5 +68,16 @@ impl Signals {
     /// Waits for a signal that stops the node, and ignores others.
     pub async fn stop(&mut self) {
         while self.next().await != SignalAction::Stop {}
+    }
+
+    /// Waits for a second request to stop, from the moment of the first.
+    pub(crate) async fn further_stop(&mut self) {
+        let repetitions = async {
+            loop {
+                self.stop().await;
+            }
+        };
+        _ = tokio::time::timeout(REPEAT_TIME, repetitions).await;
+        self.stop().await;
     }
 }

@@ -2,9 +2,9 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::components::Components;
@@ -32,6 +32,8 @@ pub(super) struct Work {
     pub(super) has_begun: CancellationToken,
     /// The future has completed, or must be dropped.
     pub(super) is_finished: CancellationToken,
+    /// Whether the application has asked for `Service::stopping`.
+    pub(super) is_told: Arc<AtomicBool>,
 }
 
 impl Task {
@@ -46,21 +48,50 @@ impl Task {
         manager.stopping();
 
         let graceful_shutdown = async {
-            // Give the application's work `stop_grace` to finish, and then cancel it.
-            let _ = timeout(plan.stop_grace, work.is_finished.cancelled()).await;
-            work.is_finished.cancel();
-            stop_node(&host).await;
+            let began = Instant::now();
+            _ = timeout(plan.stop_grace, work.is_finished.cancelled()).await;
+            // Work that knows of the shutdown goes on beside it, unless the application has set a limit.
+            if plan.has_explicit_stop_grace
+                || !work.is_told.load(Ordering::Acquire)
+                || !work.has_begun.is_cancelled()
+            {
+                work.is_finished.cancel();
+            }
+            let state = &host.node.driver.shutdown;
+            let limit = plan.options.exit_deadline.filter(|_| plan.options.owns_process());
+            *state.time_left.lock() = limit.map(|limit| limit.saturating_sub(began.elapsed()));
+            state.has_own_work.store(!work.is_finished.is_cancelled(), Ordering::Release);
+
+            let own_work = async {
+                work.is_finished.cancelled().await;
+                state.has_own_work.store(false, Ordering::Release);
+                pending().await
+            };
+            tokio::select! {
+                biased;
+                () = stop_node(&host) => work.is_finished.cancel(),
+                () = own_work => {}
+            }
+        };
+        let further_signal = async {
+            match &mut signals {
+                Some(signals) => signals.further_stop().await,
+                None => pending().await,
+            }
         };
         tokio::select! {
             biased;
             () = graceful_shutdown => {}
             // A further signal aborts the node immediately.
-            () = stop_signal(&mut signals) => {
+            () = further_signal => {
                 work.is_finished.cancel();
                 host.node.abort().await;
             }
         }
         drop(components);
+        if let Some(report) = host.node.shutdown_report().filter(|report| !report.is_clean()) {
+            caught(|| host.operator.tell_unless_logged(&report.to_string()));
+        }
 
         // The service has replaced the default signal handler, which would have terminated the
         // process. Exit here, so that an application that hangs during startup does not survive.

@@ -8,7 +8,6 @@ use std::io::Write;
 use std::time::Duration;
 use std::{process, thread};
 
-use futures_util::FutureExt;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -52,12 +51,10 @@ async fn guard(mut signals: Signals, stop: CancellationToken, deadline: Duration
     tokio::select! {
         biased;
         () = signals.stop() => {}
-        // The service may have canceled `stop` before this thread saw the same signal. Consume that
-        // signal, so that it does not also count as the second one.
-        () = stop.cancelled() => signals.stop().now_or_never().unwrap_or_default(),
+        () = stop.cancelled() => {}
     }
     let further_signal = async {
-        signals.stop().await;
+        signals.further_stop().await;
         sleep(ABORT_TIMEOUT).await;
     };
     let cause = match timeout(deadline, further_signal).await {

@@ -222,3 +222,33 @@ async fn a_process_that_starts_while_its_node_stops_gets_an_exit_signal() {
         spawner.await.unwrap();
     }
 }
+
+/// A thread with its own runtime stands for a program whose `main` returns.
+#[tokio::test]
+async fn sends_arrive_although_the_runtime_is_dropped_without_a_shutdown() {
+    for secret in [None, Some(partisan_tokio::settings::Secret("the secret of this test".into()))] {
+        let [home, job] = ["home@127.0.0.1", "job@127.0.0.1"].map(|name| {
+            let mut settings = settings(name);
+            settings.config.secret.clone_from(&secret);
+            settings
+        });
+        let home = Node::start(home).await.unwrap();
+        let mut inbox = home.inbox().unwrap();
+        let contact = home.spec();
+        let main = async move {
+            let node = Node::start(job).await.unwrap();
+            node.sync_join(contact.as_ref(), DEADLINE).await.unwrap();
+            for number in 0..100_u32 {
+                node.send(contact.id(), &number, &partisan_tokio::SendOptions::default())
+                    .await
+                    .unwrap();
+            }
+        };
+        let runtime =
+            || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        tokio::task::spawn_blocking(move || runtime().block_on(main)).await.unwrap();
+        for _ in 0..100 {
+            soon(inbox.recv()).await.unwrap();
+        }
+    }
+}

@@ -6,11 +6,11 @@ use partisan_proto::endpoint::Network;
 use partisan_proto::interface::SpawnOptions;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
+use partisan_tokio::Node;
 use partisan_tokio::behaviour::{
     AsyncContext, AsyncServer, AsyncServerProcess, Protocol, ServerRef,
 };
 use partisan_tokio::calls::Failure;
-use partisan_tokio::{ExitReason, Node};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -91,9 +91,9 @@ fn work_in_flight_finishes_and_can_still_call_other_servers() {
 }
 
 #[test]
-fn work_in_flight_gets_the_whole_grace_period_and_no_more() {
+fn work_in_flight_is_cut_only_near_the_deadline() {
     sweep().run(async |simulation: Simulation| {
-        for span in [GRACE - SECOND, MINUTE] {
+        for span in [GRACE + 2 * SECOND, MINUTE] {
             let cluster = cluster(&simulation, 2).await.unwrap();
             let caller = cluster.node(0);
             let node = cluster.node(1);
@@ -111,10 +111,15 @@ fn work_in_flight_gets_the_whole_grace_period_and_no_more() {
                 shut_down(node)
             );
 
-            assert_eq!([function.is_ok(), handler.is_ok()], [span < GRACE; 2]);
-            let reason = if span < GRACE { ExitReason::Shutdown } else { ExitReason::Killed };
-            assert_eq!(queued.unwrap_err().failure(), Some(&Failure::Exited(reason)));
-            assert!(took < GRACE + SECOND / 10, "{took:?}");
+            let fits = span < MINUTE;
+            assert_eq!([function.is_ok(), handler.is_ok()], [fits; 2]);
+            assert_eq!(
+                queued.err().and_then(|it| it.failure().cloned()),
+                (!fits).then_some(Failure::Overloaded)
+            );
+            assert!(took < 17 * SECOND + SECOND / 10, "{took:?}");
+            let report = node.shutdown_report().unwrap();
+            assert_eq!((report.is_clean(), report.has_canceled_functions), (fits, !fits));
             caller.shutdown().await;
         }
         Ok::<_, String>(())

@@ -69,7 +69,6 @@ impl Connections {
             | Change::RelayTooLarge { .. }
             | Change::RelayAstray { .. }
             | Change::ProcessEnded { .. }
-            | Change::ParentSpared { .. }
             | Change::FullyConnected { .. }
             | Change::ContactFailed { .. }
             | Change::ContactReached { .. }

@@ -116,8 +116,8 @@
 //! # Graceful shutdown
 //!
 //! `shutdown` and `retire` hand broadcasts over to the neighbors that keep running: the node's own,
-//! what it holds of busy senders, and those of which it may hold the last copy. They wait up to a
-//! second for acknowledgments, and then flush the rest within `driver.shutdown_grace`. What is
+//! what it holds of busy senders, and those of which it may hold the last copy. They wait for
+//! acknowledgments until none has come for `driver.flush_deadline`, and then flush the rest. What is
 //! flushed to a node that stops at the same moment is lost, and a node that stops soon after has
 //! only its own grace period to pass it on. `leave` and the core's `Overlay` only flush, so do not
 //! use them to stop many senders at once.
@@ -437,9 +437,11 @@ impl Broadcasts {
         self.step(cx, Engine::begin_shutdown);
     }
 
-    /// Whether a graceful shutdown should wait for the neighbors.
-    pub(crate) fn has_unsent(&self, me: Instance, routes: &Routes) -> bool {
-        self.engine().is_some_and(|engine| !self.stopped && engine.has_unsent(me, routes))
+    /// How many messages the neighbors still need before a graceful shutdown, counted for each neighbor.
+    pub(crate) fn unsent(&self, me: Instance, routes: &Routes) -> usize {
+        let unsent =
+            self.engine().filter(|_| !self.stopped).map_or(0, |engine| engine.unsent(me, routes));
+        usize::try_from(unsent).unwrap_or(usize::MAX)
     }
 
     /// Passes all unsent messages to the driver, because the sessions are about to close.

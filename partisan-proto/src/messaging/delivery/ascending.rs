@@ -23,6 +23,10 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
         self.entries.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.entries.len() - self.tombstones
+    }
+
     pub(super) fn first_key(&self) -> Option<K> {
         self.entries.front().map(|(key, _)| *key)
     }

@@ -453,6 +453,10 @@ impl Outgoing {
         self.messages.is_empty() && self.newest.len() == 0
     }
 
+    pub(super) fn message_count(&self) -> usize {
+        self.messages.len()
+    }
+
     /// The messages in a range of numbers that were transmitted at least once. Only a faulty peer
     /// acknowledges others.
     pub(super) fn transmitted(&self, first: u64, last: u64) -> impl Iterator<Item = u64> {

@@ -486,6 +486,15 @@ impl Deliveries {
         self.outgoing.get(&node).is_some_and(|outgoing| !outgoing.is_empty())
     }
 
+    /// How many messages await their acknowledgments from nodes that may be reachable.
+    pub(crate) fn awaited(&self) -> usize {
+        self.outgoing
+            .values()
+            .filter(|it| it.unreachable.is_none())
+            .map(Outgoing::message_count)
+            .sum()
+    }
+
     /// Whether a value of a monotonic channel is not in flight yet, and its node may be reachable.
     pub(crate) fn has_unsent_values(&self) -> bool {
         self.outgoing.values().any(|it| it.unreachable.is_none() && it.newest.has_unsent())

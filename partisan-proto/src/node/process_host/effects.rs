@@ -222,13 +222,9 @@ impl EffectDriver for Port<'_> {
     }
 
     fn act(&mut self, done: ProcessAct) {
-        let me = self.host.id(self.process);
-        if let Some(stop) = &mut self.host.stop
-            && stop.intercept(self.now, me, &done, |it| self.node.shutdown_signal(it).is_none())
-        {
-            return;
+        if !self.host.intercept(self.node, self.process, &done) {
+            self.host.queue_event(act(self.process, done));
         }
-        self.host.queue_event(act(self.process, done));
     }
 
     fn spawn(&mut self, serial: Serial, actor: Box<dyn Actor>, options: SpawnOptions) {
@@ -244,9 +240,8 @@ impl EffectDriver for Port<'_> {
     }
 
     fn report(&mut self, report: Box<Report>) {
-        let me = self.host.id(self.process);
         if let Some(stop) = &mut self.host.stop {
-            stop.on_report(self.now, me, &report);
+            stop.on_report(self.now, self.process, &report);
         }
         self.host.report(self.process, report);
     }

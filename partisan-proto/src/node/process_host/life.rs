@@ -1,21 +1,18 @@
-//! The lifecycle of a host's processes: spawn, exit and graceful shutdown.
+//! The lifecycle of a host's processes: spawn and exit.
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
-use core::task::{Context, Waker};
 
 use super::effects::Awaited;
 use super::mailbox_map::Key;
 use super::{HostEvent, Process, ProcessHost, State, next_serial};
-use crate::interface::declaration::Declaration;
-use crate::interface::{Command, Event, ProcessAct, Signal, SpawnOptions};
-use crate::node::Node;
+use crate::interface::{Command, ProcessAct, Signal, SpawnOptions};
 use crate::node::built_in::{Release, RemoteSpawn, act};
 use crate::processes::behaviour::{Report, Severity};
-use crate::processes::host::{Runner, Stop, StopStep, caught};
+use crate::processes::host::{Runner, caught};
 use crate::processes::mailbox::Load;
 use crate::processes::{Actor, ActorContext, Input};
-use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId, Serial};
+use crate::types::{CommandError, ExitReason, ProcessId, Serial};
 
 /// Who requested a spawn, and is notified of its result.
 #[derive(Debug)]
@@ -61,46 +58,6 @@ impl ProcessHost {
         }
     }
 
-    /// Starts a graceful shutdown: hands over the shards of keyed servers, and then runs the
-    /// [`Stop`] of all processes, which have `grace` to exit. From then on, spawns fail.
-    /// [`HostEvent::Stopped`] reports completion.
-    pub fn stop(&mut self, now: Instant, grace: Duration) {
-        if self.status.is_stopping() || self.handing_over.is_some() {
-            return;
-        }
-        self.finish_startup();
-        let hands_over = |name| Declaration::of_server(name).is_some_and(|it| it.hands_over);
-        if self.mailboxes.directory.registered().any(|(name, _)| hands_over(name)) {
-            self.handing_over = Some(grace);
-            self.command(Command::HandOver, Awaited::Nothing);
-        } else {
-            self.stop_processes(now, grace);
-        }
-    }
-
-    /// Like [`ProcessHost::stop`], but the node also leaves its cluster once its processes have
-    /// exited.
-    pub fn retire(&mut self, now: Instant, grace: Duration) {
-        self.is_retiring = true;
-        self.stop(now, grace);
-    }
-
-    /// Whether an event closes the node's sessions for good, after its processes have exited.
-    pub(super) fn is_goodbye(&self, event: &Event) -> bool {
-        matches!(event, Event::Command { command: Command::Stop | Command::Leave, .. })
-            && self.status.is_stopping()
-            && self.stop.is_none()
-    }
-
-    fn stop_processes(&mut self, now: Instant, grace: Duration) {
-        self.status.on_stop();
-        let is_supervisor =
-            |process| self.processes.get(&process).is_some_and(|it| it.runner.only_supervises());
-        self.stop = Some(
-            Stop::of_all(now, grace, &self.mailboxes.directory).with_supervisors(is_supervisor),
-        );
-    }
-
     pub(super) fn spawn_for(
         &mut self,
         spawner: Spawner,
@@ -120,7 +77,8 @@ impl ProcessHost {
         actor: Box<dyn Actor>,
         options: SpawnOptions,
     ) {
-        if self.status.is_stopping() {
+        // A shard that is still moving keeps serving.
+        if self.status.is_stopping() && caught(|| actor.is_keyed_server()) != Some(true) {
             // The actor's destructor is application code, and may panic.
             caught(|| drop(actor));
             return self.refuse(process, spawner, CommandError::Stopping);
@@ -220,11 +178,6 @@ impl ProcessHost {
 
     /// Removes a process that has exited, and notifies the driver.
     pub(super) fn remove(&mut self, process: Serial, reason: ExitReason) {
-        if let Some(stop) = &mut self.stop
-            && self.processes.get(&process).is_some_and(|it| it.runner.running_handler().is_some())
-        {
-            stop.on_unfinished_handler(&reason);
-        }
         let Some(entry) = self.forget(process) else { return };
         if let Some(report) = entry.runner.output().lost() {
             self.report(process, Box::new(report));
@@ -234,6 +187,10 @@ impl ProcessHost {
 
     /// Removes a process with its mailbox and its deadline, and drops its actor.
     fn forget(&mut self, process: Serial) -> Option<Process> {
+        if self.stop.is_some() {
+            let unhandled = self.activity(process).map_or(0, |it| it.workload.casts as usize);
+            self.stop.iter_mut().for_each(|stop| stop.on_ended(process, unhandled));
+        }
         let mut entry = self.processes.remove(&process)?;
         // Ignore a panic in the actor's destructor, because the exit reason is already decided.
         _ = entry.runner.drop_actor(self.options.catch);
@@ -241,9 +198,6 @@ impl ProcessHost {
         self.resumable.remove(&process);
         if let Some(at) = entry.deadline {
             self.deadlines.remove(&(at, process));
-        }
-        if let Some(stop) = &mut self.stop {
-            stop.on_ended(process);
         }
         Some(entry)
     }
@@ -257,57 +211,5 @@ impl ProcessHost {
         if self.report_limit.admit(self.now, &report) {
             self.events.push_back(HostEvent::Report { process: self.id(process), report });
         }
-    }
-
-    /// Performs the next step of the shutdown. Returns `false` if none is due.
-    pub(super) fn continue_stop(&mut self, now: Instant, node: &Node) -> bool {
-        if let Some(grace) = self.handing_over.take_if(|_| !node.is_handing_over()) {
-            self.stop_processes(now, grace);
-        }
-
-        let Some(stop) = &mut self.stop else { return false };
-        // A host's functions are synchronous, so only casts can be in flight here.
-        let handler_of = |process| self.processes.get(&process)?.runner.running_handler();
-        let traps_exits = |process| node.shutdown_signal(process).is_some();
-        let spared = node.spared_parents();
-        stop.observe_with(now, node.has_waiting_casts(), handler_of, traps_exits, spared);
-
-        let has_unsent = node.has_unsent_calls() || node.has_unsent_broadcasts();
-        let step = stop.poll(now, has_unsent);
-        let reports = stop.take_reports();
-        let has_reports = !reports.is_empty();
-        reports.into_iter().for_each(|(process, report)| self.report(process, Box::new(report)));
-
-        match step {
-            None => return has_reports,
-            Some(StopStep::Ask(process)) => match node.shutdown_signal(process) {
-                // A process that traps exits gets a signal. Any other is shut down directly.
-                Some(signal) => self.signal(process, signal),
-                None => self.shut_down(now, process),
-            },
-            Some(StopStep::Kill(process)) => {
-                let reason =
-                    self.stop.as_ref().map_or(ExitReason::Killed, |it| it.kill_reason(process));
-                self.end(process, reason);
-            }
-            Some(StopStep::Goodbye) => {
-                self.stop = None;
-                if self.is_retiring {
-                    self.command(Command::Leave, Awaited::Nothing);
-                }
-                self.events.push_back(HostEvent::Stopped);
-            }
-        }
-        true
-    }
-
-    /// Shuts down a process that does not trap exits. Runs its first step beforehand if it has not
-    /// started yet.
-    fn shut_down(&mut self, now: Instant, process: Serial) {
-        if self.processes.get(&process).is_some_and(|it| matches!(it.state, State::Starting)) {
-            self.run(now, process);
-        }
-        let task = &mut Context::from_waker(Waker::noop());
-        self.step(now, process, |runner, step| runner.shut_down(step, task));
     }
 }

@@ -44,6 +44,7 @@ mod mailboxes;
 mod overview;
 mod shrinking;
 mod startup;
+mod stopping;
 #[cfg(test)]
 mod tests;
 
@@ -63,18 +64,19 @@ use self::startup::Startup;
 use super::Node;
 use super::built_in::RemoteSpawn;
 use crate::interface::{Action, Command, Event, HeldSenders, Notification, Outbox};
+use crate::node::stop::Stop;
 use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::host::HostStatus;
-use crate::processes::host::{Catch, Place, ReportLimit, Runner, Step, Stop, catch_panic};
+use crate::processes::host::{
+    Catch, Place, ReportLimit, Runner, ShutdownReport, Step, catch_panic,
+};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
 use crate::processes::{Actor, ActorContext, Effect, Input};
 use crate::types::log::NodeNames;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::rtt::RttEstimator;
 use crate::types::usage::TimedUsage;
-use crate::types::{
-    CommandError, Duration, ExitReason, Instant, NodeId, ProcessId, Serial, Ticket,
-};
+use crate::types::{CommandError, ExitReason, Instant, NodeId, ProcessId, Serial, Ticket};
 use crate::wire::Destination;
 
 /// The ticket of the host's own commands. The driver must not use it.
@@ -127,10 +129,12 @@ pub struct ProcessHost {
     /// When the output of each process must be polled.
     deadlines: OrderedSet<(Instant, Serial)>,
     startup: Option<Startup>,
-    /// While a handover is in progress, the grace period of the shutdown that follows it.
-    handing_over: Option<Duration>,
     is_retiring: bool,
-    stop: Option<Stop>,
+    stop: Option<Box<Stop>>,
+    /// What the driver's connections still have to write, during that shutdown.
+    unsent_bytes: usize,
+    /// What it has cut and when the connections must be closed, once it is over.
+    stopped: Option<Box<(ShutdownReport, Instant)>>,
 }
 
 /// Identifies the effect at the head of one of a process's output queues.
@@ -282,9 +286,10 @@ impl ProcessHost {
             without_signal_room: OrderedSet::new(),
             deadlines: OrderedSet::new(),
             startup: node.is_starting().then(Startup::default),
-            handing_over: None,
             is_retiring: false,
             stop: None,
+            unsent_bytes: 0,
+            stopped: None,
         }
     }
 
@@ -296,8 +301,8 @@ impl ProcessHost {
         self.report_startup(node, now, out);
         self.pass_trace(node, &event);
         self.announce_early_mail(node, &event);
-        if let Some(stop) = &self.stop {
-            node.on_processes_stopping(stop);
+        if self.status.is_stopping() {
+            node.on_processes_stopping();
         }
         if self.is_goodbye(&event) {
             node.stop_serving(now, out);
@@ -390,7 +395,7 @@ impl ProcessHost {
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         let deadline = self.deadlines.first().map(|(at, _)| *at);
-        let stop = self.stop.as_ref().map(Stop::wake_at);
+        let stop = self.stop.as_ref().map(|stop| stop.wake_at());
         let startup = self.startup.as_ref().is_some_and(Startup::has_news).then_some(self.now);
         let usage_check = self.usage_check_at().map(|at| at.max(self.now));
         [deadline, stop, startup, usage_check, self.retry_at, self.mailboxes.grace_until]

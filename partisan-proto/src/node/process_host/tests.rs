@@ -356,12 +356,16 @@ fn graceful_shutdown_signals_processes_kills_late_ones_and_stops_services_last()
     assert_eq!(harness.ended, [(non_trapping, ExitReason::Shutdown)]);
     assert!(!harness.is_stopped);
 
-    harness.wake();
+    let began = harness.now;
+    while !harness.is_stopped {
+        harness.wake();
+    }
+    assert_eq!(harness.now.since(began), SECOND * 2);
+    assert_eq!(harness.host.shutdown_report().unwrap().killed_processes, 1);
     assert_eq!(
         harness.ended[1..],
         [(trapping, ExitReason::Killed), (service, ExitReason::Shutdown)]
     );
-    assert!(harness.is_stopped);
 }
 
 #[test]

@@ -36,6 +36,7 @@ use crate::processes::call::{ServerKind, Take};
 use crate::processes::description::Description;
 use crate::processes::mailbox::Revoked;
 use crate::processes::overview::Overview;
+use crate::processes::process::stopping::{Workload, is_immediate_stop, is_queued_stop};
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{ExitReason, Failure, Instant, ProcessId, ReplyTo, Serial, Target};
 
@@ -48,7 +49,7 @@ const MAX_HELD_BYTES: usize = 16 << 20;
 /// The [`Actor`] that runs an OTP behavior, on tokio and in the simulators.
 ///
 /// It replies to system requests, and buffers other inputs while it is suspended. Even if it traps
-/// exits, it terminates when its parent or its node does. [`Engine::last_words`] runs before it
+/// exits, it terminates when its parent does. When its node shuts down, it first handles its mailbox. [`Engine::last_words`] runs before it
 /// exits, even if the engine panics.
 #[doc(alias = "Behavior")]
 #[derive(Debug)]
@@ -76,6 +77,10 @@ pub struct Behaviour<E> {
     has_drain_timer: bool,
     /// Whether the exit signal of a parent or of the node is among the held inputs.
     holds_parent_exit: bool,
+    /// Whether the message with which a shutdown asks it to stop is among them.
+    holds_queued_stop: bool,
+    /// What the engine was given last.
+    last_input: InputKind,
     /// Returns the failure for a request that does not decode.
     refusal: fn() -> Failure,
     /// The input that is being handled. It is kept for the crash report.
@@ -101,6 +106,13 @@ enum Phase {
     Ending,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum InputKind {
+    Message,
+    Request,
+    Signal,
+}
+
 impl<E: Engine> Behaviour<E> {
     /// Creates a behavior that starts with its process. Only a monitor reveals if `init` fails.
     pub(super) fn of(engine: E) -> Self {
@@ -120,6 +132,8 @@ impl<E: Engine> Behaviour<E> {
             is_paced: false,
             has_drain_timer: false,
             holds_parent_exit: false,
+            holds_queued_stop: false,
+            last_input: InputKind::Signal,
             refusal: || Failure::NotUnderstood,
             handling: None,
             reported: false,
@@ -344,6 +358,13 @@ impl<E: Engine> Behaviour<E> {
             };
         }
         if let Some(reason) = self.parent_exit_reason(cx, &input) {
+            if self.phase == Phase::Suspended && is_queued_stop(&input, cx.me().node) {
+                // What was queued during the suspension comes first.
+                self.phase = Phase::Running;
+                self.engine.system(cx, false);
+                self.hold(cx, input);
+                return self.drain_held(cx);
+            }
             return self.stop(cx, reason);
         }
         match (self.phase, input) {
@@ -362,13 +383,15 @@ impl<E: Engine> Behaviour<E> {
     #[inline]
     fn take(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         cx.deadline = None;
-        let is_call = match &input {
+        self.last_input = match &input {
             // The request has expired or was shed.
             Input::Request { reply_to, .. } if !cx.take_request(*reply_to, Take::First) => return,
-            input => matches!(input, Input::Request { .. }),
+            Input::Request { .. } => InputKind::Request,
+            Input::Message { .. } => InputKind::Message,
+            Input::Signal(_) => InputKind::Signal,
         };
         self.handling = Some(input);
-        if is_call {
+        if self.last_input == InputKind::Request {
             self.on_call(cx);
         } else if !self.on_cast(cx) {
             self.on_info(cx);
@@ -530,9 +553,13 @@ impl<E: Engine> Behaviour<E> {
         }
     }
 
-    /// Returns the reason if an input is the exit signal of a parent or of the node.
+    /// Returns the reason if an input is the exit signal of a parent, or if the node asks the process to stop.
     fn parent_exit_reason(&self, cx: &ActorContext<'_>, input: &Input) -> Option<ExitReason> {
+        let me = cx.me().node;
         match input {
+            _ if is_queued_stop(input, me) || is_immediate_stop(input, me) => {
+                Some(ExitReason::Shutdown)
+            }
             Input::Signal(Signal::Exit { from, reason }) => {
                 let node = ProcessId { serial: Serial::NODE, ..cx.me() };
                 // Before the start, the only link is to the future parent, so any exit counts.
@@ -620,8 +647,19 @@ impl<E: Engine> Actor for Behaviour<E> {
         true
     }
 
-    fn only_supervises(&self) -> bool {
-        E::STOPS_ITS_CHILDREN
+    #[inline]
+    fn workload(&self) -> Option<Workload> {
+        let Statistics { calls, casts, infos, held, .. } = self.statistics;
+        let is_terminating = self.is_ending();
+        let is_handling = self.engine.is_busy() && !is_terminating;
+        let is_in = |kind| u32::from(is_handling && self.last_input == kind);
+        let held_casts = held as u32 - self.held_requests - u32::from(self.holds_queued_stop);
+        Some(Workload {
+            handled: ((calls + casts + infos) as u32).wrapping_sub(is_handling.into()),
+            casts: held_casts + is_in(InputKind::Message),
+            calls: self.held_requests + is_in(InputKind::Request),
+            is_terminating,
+        })
     }
 
     fn stops_its_children(&self) -> bool {

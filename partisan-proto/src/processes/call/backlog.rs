@@ -232,6 +232,11 @@ impl Outgoing {
 }
 
 impl Backlog {
+    /// How many requests and replies are queued.
+    pub(super) fn len(&self) -> usize {
+        self.positions.len()
+    }
+
     /// Whether new frames for this connection must go through the backlog.
     #[inline]
     pub(super) fn has(&self, route: CallRoute) -> bool {

@@ -268,13 +268,14 @@ impl<C> CallTable<C> {
         !self.parked.frames.is_empty() || self.blocked_routes().next().is_some()
     }
 
-    /// Like [`CallTable::has_unsent`], without the frames for a member that has not connected,
+    /// How many requests and replies a shutdown waits for. Those for a member that has not connected do not count,
     /// because it may be dead.
     #[doc(hidden)]
     #[must_use]
-    pub fn delays_shutdown(&self, routes: &Routes) -> bool {
-        self.awaited_nodes().any(|node| !routes.is_connecting(node))
-            || self.blocked_routes().next().is_some()
+    pub fn unsent_frames(&self, routes: &Routes) -> usize {
+        let awaited = self.awaited_nodes().filter(|node| !routes.is_connecting(*node));
+        let parked: usize = awaited.map(|node| self.parked_len(node).max(1)).sum();
+        parked + self.blocked_routes().count() + self.backlog.len()
     }
 
     /// Whether a call to or from a peer is open, or has a frame that is still unsent.

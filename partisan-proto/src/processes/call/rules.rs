@@ -86,8 +86,7 @@ impl<D: CallDriver> Calls<D> {
         let fault = servant.is_none().then_some(CallError::Failed(Failure::NoProcess));
 
         let mut table = self.0.table();
-        let is_refused = table.ledger.is_closed
-            || server.is_some_and(|server| table.local_only.contains(&server));
+        let is_refused = table.ledger.is_closed;
         let fault = fault.or_else(|| is_refused.then_some(CallError::Failed(Failure::Overloaded)));
         wait.is_of_library = purpose.is_of_library(&table, server);
         wait.may_be_system = may_be_system(&payload);
@@ -282,31 +281,13 @@ impl<D: CallDriver> Calls<D> {
         self.0.table().forget_server(process);
     }
 
-    /// Fails a request whose server has exited, or serves its caller no more.
+    /// Fails a request whose server has exited.
     fn fail_served(&mut self, request: ReplyTo, reason: &ExitReason) {
         let is_queued_in_host = self.0.is_queued(&request);
         let is_refused = self.0.table().refuse_if_queued(&request, is_queued_in_host);
         let failure =
             if is_refused { Failure::Overloaded } else { Failure::Exited(reason.clone()) };
         self.reply(request, Err(failure));
-    }
-
-    /// Makes a spared parent serve only its own node. Later requests from peers fail with `Overloaded`. The
-    /// open ones fail as if the process had exited with its helper, so it must not begin them later.
-    #[doc(hidden)]
-    pub fn refuse_peers(&mut self, process: Serial) {
-        let me = self.0.instance().node;
-        let mut table = self.0.table();
-        table.local_only.insert(process);
-        let mut served = table.open.served_by(process);
-        served.retain(|reply_to| reply_to.node != me);
-        served.iter().for_each(|reply_to| table.drop_later_reply(*reply_to));
-        table.refused.extend(served.iter().copied());
-        drop(table);
-
-        for reply_to in served {
-            self.fail_served(reply_to, &ExitReason::Shutdown);
-        }
     }
 
     /// Fails the calls on connections that have closed. The next [`Calls::flush`] drops the replies

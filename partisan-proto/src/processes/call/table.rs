@@ -53,8 +53,6 @@ pub struct CallTable<C> {
     pub(super) of_library: OrderedSet<Serial>,
     /// The processes that send nothing but one stream.
     pub(super) stream_senders: OrderedSet<Serial>,
-    /// The processes that serve only their own node.
-    pub(super) local_only: OrderedSet<Serial>,
     /// Whether the node is shutting down with `refuse_queued_at_shutdown`.
     refuses_queued: bool,
     /// The requests that the shutdown has failed although their server may still dequeue them.
@@ -116,7 +114,6 @@ impl<C> CallTable<C> {
             abandoned: [OrderedSet::new(), OrderedSet::new()],
             of_library: OrderedSet::new(),
             stream_senders: OrderedSet::new(),
-            local_only: OrderedSet::new(),
             refuses_queued: false,
             refused: OrderedSet::new(),
             traces: OrderedMap::new(),
@@ -145,7 +142,7 @@ impl<C> CallTable<C> {
         (server, serving): (Serial, Serving),
         now: impl FnOnce() -> Instant,
     ) -> Turn {
-        // A spared parent goes on, and so does an ended process until its thread yields.
+        // An ended process goes on until its thread yields.
         if self.is_refused_by_shutdown(request) {
             return Turn::Skip;
         }
@@ -450,7 +447,7 @@ impl<C> CallTable<C> {
     }
 
     /// Remembers that a remote caller no longer waits. Two generations of entries bound the memory.
-    pub(super) fn drop_later_reply(&mut self, address: ReplyTo) {
+    fn drop_later_reply(&mut self, address: ReplyTo) {
         if self.abandoned[0].len() == ABANDONED_PER_GENERATION {
             self.abandoned[1] = mem::take(&mut self.abandoned[0]);
         }
@@ -465,7 +462,6 @@ impl<C> CallTable<C> {
     pub(super) fn forget_server(&mut self, server: Serial) {
         self.of_library.remove(&server);
         self.stream_senders.remove(&server);
-        self.local_only.remove(&server);
         if let Queues::Here(queues) = &mut self.queues {
             queues.remove(&server);
         }

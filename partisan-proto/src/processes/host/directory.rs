@@ -14,8 +14,8 @@ use core::ops::Bound;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
+use super::Role;
 use super::is_service;
-use super::stop::Role;
 use crate::interface::{Alias, Command, Event, Signal};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{CommandError, Incarnation, ProcessName, Serial};
@@ -264,8 +264,13 @@ impl<M: Clone> Directory<M> {
         self.names.values().filter(|(process, _)| process.is_none()).map(|(_, mailbox)| mailbox)
     }
 
-    /// The role that determines when a process is stopped during a graceful shutdown.
-    pub(super) fn role(&self, process: Serial) -> Role {
+    /// All processes, each with the role that determines when a graceful shutdown stops it.
+    #[must_use]
+    pub fn roles(&self) -> Vec<(Serial, Role)> {
+        self.processes().map(|(process, _)| (process, self.role(process))).collect()
+    }
+
+    fn role(&self, process: Serial) -> Role {
         match self.processes.get(&process).and_then(|listed| listed.supervisor) {
             _ if self.names_of(process).any(is_service) => Role::Service,
             Some(supervisor) if self.processes.contains_key(&supervisor) => {

@@ -1,5 +1,5 @@
-//! The building blocks with which a driver runs actors: steps, output queues, urgent signals, name
-//! resolution and graceful shutdown.
+//! The building blocks with which a driver runs actors: steps, output queues, urgent signals and name
+//! resolution.
 //!
 //! Each is a value without locks or a clock, so all drivers behave alike. A single-threaded
 //! driver does not need them directly, because [`ProcessHost`](crate::driver::process_host::ProcessHost)
@@ -13,7 +13,6 @@
 //! | `urgent_signal`, `SignalIndex` | which input an actor gets while it is under backpressure |
 //! | `Directory` | which mailbox a name, an alias or a process ID resolves to |
 //! | [`Service`] | which servers belong to the library, and how they start |
-//! | [`Stop`] | the order in which processes exit during a graceful shutdown |
 //!
 //! # Output for slow receivers
 //!
@@ -58,9 +57,6 @@ mod retries;
 mod runner;
 mod sender;
 mod signal_index;
-mod spared;
-mod stop;
-mod supervised;
 #[cfg(test)]
 mod tests;
 
@@ -78,10 +74,13 @@ pub use report_limit::ReportLimit;
 pub use runner::{Intake, MAX_RUN_COPIES, Runner, Step};
 pub use sender::Sender;
 pub use signal_index::SignalIndex;
-pub(crate) use stop::UNSENT_TIMEOUT;
-pub use stop::{PROCESS_GRACE, Stop, StopStep};
 
 pub use crate::interface::declaration::is_service;
 #[doc(hidden)]
 pub use crate::processes::process::host_status::HostStatus;
+pub use crate::processes::process::stopping::{
+    Activity, PROCESS_GRACE, ProcessKind, Role, Workload,
+};
+pub(crate) use crate::processes::process::stopping::{HANDOVER_GRACE, QUEUED_STOP};
+pub use crate::processes::shutdown_report::ShutdownReport;
 pub use crate::services::startup::Service;

@@ -46,8 +46,18 @@ impl Notice {
 
     /// Tells the node that this router has done what the last notice asked for.
     pub(crate) fn confirm(cx: &mut ActorContext<'_>) {
+        Self::answer(cx, &[]);
+    }
+
+    /// Tells the node to wait for that confirmation however long it takes, because the application has set the
+    /// router's grace period.
+    pub(crate) fn announce_explicit_grace(cx: &mut ActorContext<'_>) {
+        Self::answer(cx, &[1]);
+    }
+
+    fn answer(cx: &mut ActorContext<'_>, payload: &'static [u8]) {
         let name = ProcessName::new(CONFIRMATIONS).expect("the constant name is valid");
-        cx.send_after(Duration::ZERO, (cx.me().node, name), Bytes::new());
+        cx.send_after(Duration::ZERO, (cx.me().node, name), Bytes::from_static(payload));
     }
 
     /// Whether a timer for this target is a confirmation to the node `me`.

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use core::task::Context;
 use core::{fmt, mem};
 
-use super::{Catch, HostStatus, Output, Queued, caught, urgent_signal};
+use super::{Catch, HostStatus, Output, ProcessKind, Queued, Workload, caught, urgent_signal};
 use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
 use crate::processes::mailbox::Load;
 use crate::processes::offer::RunMailboxes;
@@ -308,10 +308,21 @@ impl<A: Actor + ?Sized> Runner<A> {
         caught(|| self.actor.stops_its_children())?.then_some(self.me.serial)
     }
 
-    /// See [`Actor::only_supervises`].
+    /// Determines how a shutdown asks the actor to exit.
     #[must_use]
-    pub fn only_supervises(&self) -> bool {
-        caught(|| self.actor.only_supervises()).unwrap_or(false)
+    pub fn kind(&self) -> ProcessKind {
+        match caught(|| self.actor.workload()).flatten() {
+            _ if self.is_keyed_server => ProcessKind::Keyed,
+            Some(_) => ProcessKind::Server,
+            None => ProcessKind::Actor,
+        }
+    }
+
+    /// The work of a server, without its mailbox.
+    #[inline]
+    #[must_use]
+    pub fn workload(&self) -> Workload {
+        caught(|| self.actor.workload()).flatten().unwrap_or_default()
     }
 
     /// Which inputs the actor accepts now.

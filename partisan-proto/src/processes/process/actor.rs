@@ -137,10 +137,10 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         false
     }
 
-    /// Whether the actor does nothing at a shutdown but stop its children. If so, the node reserves no
-    /// time for it to save. The result must not change.
-    fn only_supervises(&self) -> bool {
-        false
+    /// The work of a behavior, for a shutdown. `None` for any other actor.
+    #[doc(hidden)]
+    fn workload(&self) -> Option<super::stopping::Workload> {
+        None
     }
 
     /// Whether the actor is a [keyed server](crate::processes::keyed). If a driver lets code call a

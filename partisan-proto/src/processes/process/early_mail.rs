@@ -94,12 +94,13 @@ pub(crate) struct Cancelable {
 impl Processes {
     /// Whether mail for unregistered names is held.
     pub(crate) fn is_starting(&self, cx: &Context<'_>) -> bool {
-        cx.config.processes.hold_until_started && !self.early_mail.has_started
+        cx.config.processes.holds_early_mail() && !self.early_mail.has_started
     }
 
     /// Holds an item if it must wait for its name. Returns it otherwise.
     pub(crate) fn hold(&mut self, cx: &Context<'_>, item: Early) -> Option<Early> {
-        let name = self.is_starting(cx).then(|| item.addressee()).flatten();
+        let is_held = cx.config.processes.hold_until_started || matches!(item, Early::Message(_));
+        let name = (is_held && self.is_starting(cx)).then(|| item.addressee()).flatten();
         let is_process =
             |it: &Addressee| !it.is_function && self.registry.names.contains_key(&*it.name);
         match name.filter(|name| !is_process(name)) {

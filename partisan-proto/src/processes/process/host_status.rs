@@ -30,7 +30,9 @@ impl HostStatus {
         self.0.is_stopping.store(true, Ordering::Release);
     }
 
-    pub(crate) fn is_stopping(&self) -> bool {
+    /// Whether [`HostStatus::on_stop`] was called.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
         self.0.is_stopping.load(Ordering::Acquire)
     }
 

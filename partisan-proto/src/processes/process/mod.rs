@@ -17,6 +17,7 @@ mod registry;
 pub(super) mod schedule;
 mod serving;
 mod sessions;
+pub(super) mod stopping;
 mod subscriptions;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -68,7 +69,9 @@ pub(crate) struct Processes {
     order: SignalOrder,
     leasing: Leasing,
     limits: LimitReports,
-    pub(crate) parents: Parents,
+    parents: Parents,
+    /// Whether the node has begun to stop its processes.
+    pub(crate) is_stopping: bool,
     pub(crate) early_mail: EarlyMail,
 }
 
@@ -86,6 +89,7 @@ impl Processes {
             leasing: Leasing::default(),
             limits: LimitReports::default(),
             parents: Parents::default(),
+            is_stopping: false,
             early_mail: EarlyMail::default(),
         }
     }
@@ -188,13 +192,8 @@ impl Processes {
         }
 
         match act {
-            ProcessAct::Ended(reason) => {
-                // A kill comes this way from a deadline of the driver, and not from a process.
-                if reason == ExitReason::Killed {
-                    self.spare_parent(cx, transport, serial);
-                }
-                self.end(cx, transport, serial, reason);
-            }
+            ProcessAct::Ended(reason) => self.end(cx, transport, serial, reason),
+
             ProcessAct::Monitor { number, target, lane, tag, alias } => {
                 let monitor = MonitorId { owner: serial, number };
                 match alias {
@@ -327,9 +326,6 @@ impl Processes {
         let mut first = Some((serial, reason));
         let mut ending = alloc::collections::VecDeque::new();
         while let Some((serial, reason)) = first.take().or_else(|| ending.pop_front()) {
-            if reason == ExitReason::Shutdown {
-                self.spare_parent(cx, transport, serial);
-            }
             let Some(process) = self.registry.running.remove(&serial) else { continue };
             self.parents.on_exit(serial, &reason);
             for name in process.names {
@@ -371,6 +367,13 @@ impl Processes {
         if process.trap_exit && !is_kill {
             let signal = Signal::Exit { from, reason: reason.clone() };
             cx.act(Action::Signal { process: serial, signal });
+            return None;
+        }
+
+        // A shutdown stops each process in its own turn.
+        let is_local_stop = matches!(reason, ExitReason::Shutdown | ExitReason::Killed)
+            && from.node == cx.me.instance.node;
+        if self.is_stopping && linked && is_local_stop {
             return None;
         }
 

@@ -342,6 +342,9 @@ impl KeyedProcess {
         drop(step);
 
         let (handler, held) = server.progress();
+        if server.is_ending() {
+            self.activation.activity.set_terminating();
+        }
         // A timer that `terminate` sets must not cause a restart.
         if !server.is_ending() && (self.phase != Phase::Ending || server.due_input().is_some()) {
             self.activation.activity.set_kept(now, server.is_kept());
@@ -453,7 +456,7 @@ impl KeyedProcess {
         let is_running = self.phase == Phase::Running && activity.stop_cause().is_none();
         // A server that ends by itself gets the grace period too.
         let is_ending = self.server.as_ref().is_some_and(|server| server.is_ending());
-        let limit = if is_ending { Some(options.grace) } else { options.hang_limit };
+        let limit = if is_ending { Some(options.write_limit()) } else { options.hang_limit };
 
         let handler = self.work.handler.as_mut().filter(|_| is_running);
         let Some((handler, gone)) = handler.zip(activity.awaited_until()) else { return };

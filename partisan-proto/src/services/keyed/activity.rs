@@ -50,6 +50,7 @@ pub(super) struct Activity {
     /// Zero until the server is asked to stop, and then its [`StopCause`] plus one.
     cause: AtomicU8,
     is_aborted: AtomicBool,
+    is_terminating: AtomicBool,
     /// When the step in progress began. [`NO_TIME`] between steps, and once the step is reported.
     step_began: AtomicUsize,
     progress: AtomicU8,
@@ -163,6 +164,7 @@ impl Activity {
             gate: AtomicU8::new(Gate::Open as u8),
             cause: AtomicU8::new(0),
             is_aborted: AtomicBool::new(false),
+            is_terminating: AtomicBool::new(false),
             step_began: AtomicUsize::new(NO_TIME),
             progress: AtomicU8::new(Progress::NoRequest as u8),
         }
@@ -347,6 +349,17 @@ impl Activity {
         if self.progress.load(Relaxed) < progress as u8 {
             self.progress.store(progress as u8, Relaxed);
         }
+    }
+}
+
+impl Activity {
+    /// Whether the server has begun its final write.
+    pub(super) fn is_terminating(&self) -> bool {
+        self.is_terminating.load(Relaxed)
+    }
+
+    pub(super) fn set_terminating(&self) {
+        self.is_terminating.store(true, Relaxed);
     }
 }
 

@@ -271,7 +271,11 @@ pub const MAX_WAITING_BYTES: usize = 16 << 20;
 /// A server is killed if it has not started this long after admission control let it begin.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default of [`KeyedOptions::grace`].
-pub const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+pub const STOP_TIMEOUT: Duration = crate::processes::host::HANDOVER_GRACE;
+/// Without a grace period of the application, a shutdown kills keyed servers after this long.
+const SHUTDOWN_TIME: Duration = Duration::from_secs(17);
+/// The same, for a final write outside a shutdown.
+const WRITE_LIMIT: Duration = Duration::from_secs(30);
 /// After a start that failed, the callers of the key get the same error for this long. If the servers
 /// of a key keep crashing before their first request, the next start waits for this long.
 pub const START_PAUSE: Duration = Duration::from_secs(1);
@@ -290,6 +294,8 @@ pub struct KeyedOptions {
     /// The always-on keys: see [`KeyedOptions::keep`].
     kept: Vec<String>,
     grace: Duration,
+    /// Whether the application has set `grace`, which is then a limit.
+    has_explicit_grace: bool,
     hang_limit: Option<Duration>,
     restarts_for_timers: bool,
     max_concurrency: Option<usize>,
@@ -392,8 +398,9 @@ impl KeyedOptions {
             max_servers: 1 << 17,
             kept: Vec::new(),
             grace: STOP_TIMEOUT,
+            has_explicit_grace: false,
             hang_limit: None,
-            restarts_for_timers: false,
+            restarts_for_timers: true,
             max_concurrency: None,
             pool: None,
             automatic_limits: None,
@@ -416,7 +423,10 @@ impl KeyedOptions {
     }
 
     /// Sets the grace period, at least 10 ms: how long a stopping server has to finish its running
-    /// requests and its `terminate` before it is killed. The default is [`STOP_TIMEOUT`].
+    /// requests and its `terminate` before it is killed.
+    ///
+    /// By default, a server has [`STOP_TIMEOUT`] to begin its `terminate`, which may then take 30 s. Its shard serves
+    /// its other keys again while it waits for such a late write. All servers share 17 s of a shutdown.
     ///
     /// When the node stops or leaves, all servers share one grace period, counted from the start of
     /// the shutdown. So it must cover the final writes of all of them. In other cases servers stop
@@ -430,7 +440,7 @@ impl KeyedOptions {
     ///
     /// # During a shutdown
     ///
-    /// Each shard keeps serving until its turn to stop. In the last 3 s of the grace period, all
+    /// Each shard keeps serving until its turn to stop, and until no server has work in progress. In the last 3 s of the grace period, all
     /// remaining shards stop serving, and new calls wait for the next host. A handler or
     /// `terminate` can still call keys in shards that are stopping, with four exceptions:
     /// - A call made through a spawned task or another process waits for the shard's next host. If
@@ -448,11 +458,11 @@ impl KeyedOptions {
     /// # Counting killed servers
     ///
     /// The log entry `keys_killed`, `KeyedCounts::killed` and the counter `servers_killed` tell you
-    /// how many servers outlasted the grace period. Check these counts after a drain too, because
-    /// `Node::drain` returns `Ok(true)` even if it killed servers.
+    /// how many servers outlasted the grace period. `Node::drain` fails if it has killed any.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace.max(Duration::from_millis(10));
+        self.has_explicit_grace = true;
         self
     }
 
@@ -460,11 +470,18 @@ impl KeyedOptions {
     /// `before_start` can set the timer again. This covers joins, drains and graceful shutdowns,
     /// but not crashes. Background timers do not count.
     ///
-    /// Without this option, such a key starts again only at its next call.
+    /// This is the default, which [`KeyedOptions::drop_timers`] turns off.
     #[doc(alias("reminder", "remember_entities"))]
     #[must_use]
     pub const fn restart_for_timers(mut self) -> Self {
         self.restarts_for_timers = true;
+        self
+    }
+
+    /// Lets a key whose shard has moved start again only at its next call, even if it had a timer set.
+    #[must_use]
+    pub const fn drop_timers(mut self) -> Self {
+        self.restarts_for_timers = false;
         self
     }
 
@@ -730,7 +747,17 @@ impl KeyedOptions {
     /// During the final [`STOP_TIMEOUT`] of the grace period, callers wait for the next host. That
     /// wait is shorter than the default call timeout.
     const fn serving_time(&self) -> Duration {
-        self.grace.saturating_sub(STOP_TIMEOUT)
+        self.shutdown_time().saturating_sub(STOP_TIMEOUT)
+    }
+
+    /// The time that all servers share when their node stops or leaves.
+    const fn shutdown_time(&self) -> Duration {
+        if self.has_explicit_grace { self.grace } else { SHUTDOWN_TIME }
+    }
+
+    /// How long a final write may take outside a shutdown.
+    const fn write_limit(&self) -> Duration {
+        if self.has_explicit_grace { self.grace } else { WRITE_LIMIT }
     }
 
     fn lease_name(&self, shard: ShardId) -> Result<ProcessName, NameError> {

@@ -1,4 +1,4 @@
-//! Finds the moment at which a shard can move during rebalancing. A shutdown does not wait for it.
+//! Finds the moment at which a shard can move.
 //!
 //! All servers of a shard share one lease, so the shard can move only when none of them has work in progress. To
 //! get there, a busy shard *pauses*: its servers finish their requests and begin no new ones. If the pause times
@@ -28,6 +28,8 @@ pub(super) struct Move {
     pub(super) began: Instant,
     /// Whether [`Move::plan`] has run, which means that the shard has had a turn to move before.
     pub(super) has_planned: bool,
+    /// When the shard began to serve again, because its drain was slow.
+    pub(super) reopened_at: Option<Instant>,
     /// The start time and the length of the current pause.
     pause: Option<(Instant, Duration)>,
     next_pause: Instant,
@@ -49,7 +51,14 @@ pub(super) struct Plan {
 
 impl Move {
     pub(super) const fn new(now: Instant, permit: Option<Permit>) -> Self {
-        Self { began: now, has_planned: false, pause: None, next_pause: now, _permit: permit }
+        Self {
+            began: now,
+            has_planned: false,
+            reopened_at: None,
+            pause: None,
+            next_pause: now,
+            _permit: permit,
+        }
     }
 
     /// Decides what to do about the busy servers. Returns `None` if the shard can move now.

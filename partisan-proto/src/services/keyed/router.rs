@@ -62,6 +62,8 @@ pub struct KeyRouter {
     notice: Option<(Notice, Instant)>,
     /// The requests that wait for the end of a drain.
     drains: VecDeque<ReplyTo>,
+    /// How many servers had been killed when the drain began.
+    kills_before_drain: Option<usize>,
     restarts: Restarts,
     /// The counts of killed servers and of shed requests at the last check, so that only increases
     /// are reported.
@@ -99,6 +101,7 @@ impl KeyRouter {
             ending_since: None,
             notice: None,
             drains: VecDeque::new(),
+            kills_before_drain: None,
             restarts: Restarts::default(),
             reported_kills: 0,
             reported_shed: ShedCounts::default(),
@@ -197,8 +200,11 @@ impl KeyRouter {
                 placement.set_drained(request == HostRequest::Drain);
                 self.drains.push_back(reply_to);
                 match request {
-                    HostRequest::Drain => {}
+                    HostRequest::Drain => {
+                        _ = self.kills_before_drain.get_or_insert_with(|| self.counts.killed())
+                    }
                     HostRequest::Undrain => {
+                        self.kills_before_drain = None;
                         for waiter in self.drains.drain(..) {
                             answer(cx, waiter, &false);
                         }
@@ -242,6 +248,10 @@ impl KeyRouter {
     fn on_notice(&mut self, cx: &mut ActorContext<'_>, notice: Notice) {
         let Some(placement) = &mut self.placement else { return };
         if notice != Notice::Left {
+            if notice == Notice::HandOver && self.options.has_explicit_grace && self.kind.is_some()
+            {
+                Notice::announce_explicit_grace(cx);
+            }
             placement.leave(cx);
             self.notice = Some((notice, cx.now()));
         } else if self.ending_since.is_none() {
@@ -273,7 +283,7 @@ impl KeyRouter {
             return;
         }
 
-        self.drains.drain(..).for_each(|reply_to| answer(cx, reply_to, &true));
+        self.complete_drains(cx);
         if let Some((notice, since)) = self.notice
             && (notice == Notice::HandOver || self.poll_departure(cx, since))
         {
@@ -288,6 +298,24 @@ impl KeyRouter {
             }
             self.requests.fail_waiting(cx);
             cx.end(ExitReason::Shutdown);
+        }
+    }
+
+    /// Replies to the requests for a drain. They fail if it has killed a server, also when they are repeated.
+    fn complete_drains(&mut self, cx: &mut ActorContext<'_>) {
+        for reply_to in self.drains.drain(..) {
+            match self
+                .kills_before_drain
+                .map_or(0, |before| self.counts.killed().wrapping_sub(before))
+            {
+                0 => answer(cx, reply_to, &true),
+                killed => {
+                    let text = alloc::format!(
+                        "the drain is over, but has killed {killed} server(s) before they had saved"
+                    );
+                    cx.reply(reply_to, Err(Failure::Exited(ExitReason::from_text(&text))));
+                }
+            }
         }
     }
 

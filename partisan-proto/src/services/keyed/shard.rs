@@ -149,6 +149,8 @@ enum Task {
     ForgetFailure(String),
     /// Drains without waiting for admission, because the shutdown deadline is near.
     Drain,
+    /// Serves again, because the drain is slow.
+    Reopen,
 }
 
 /// The actions that wait for admission, by ticket number.
@@ -455,6 +457,7 @@ impl Shard {
             Task::ForgetFailure(key) => _ = self.failures.remove(&key),
             Task::Drain if self.phase == Phase::Serving => self.drain(cx),
             Task::Drain => {}
+            Task::Reopen => self.reopen(cx),
         }
     }
 

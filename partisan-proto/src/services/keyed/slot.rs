@@ -26,6 +26,7 @@ pub(super) struct Slot {
     pub(super) due: Instant,
     /// Whether the shard started the server while it drained, for a nested request.
     pub(super) started_during_drain: bool,
+    pub(super) started_at: Instant,
     /// Whether it was stopped ahead of a move while it had no work, so that only its final write is left.
     pub(super) is_evicted: bool,
     /// The routers that wait for this server to accept requests, or to exit so that its successor can start.
@@ -43,6 +44,8 @@ pub(super) enum State {
     Starting,
     Running,
     Stopping,
+    /// It has outlasted the default grace period, and holds up no other server. It is killed when it is due.
+    Late,
     /// The grace period has expired, and the server was told to exit immediately.
     Aborted,
 }
@@ -65,6 +68,7 @@ impl Slot {
             activity,
             due: now,
             started_during_drain,
+            started_at: now,
             is_evicted: false,
             waiters: Waiters::default(),
             located_at: now,
@@ -141,7 +145,7 @@ impl Slot {
             State::Starting => {
                 self.waiters.is_empty() && cx.now().since(self.located_at) > 2 * EXPLAIN_AFTER
             }
-            state => state == State::Aborted,
+            state => matches!(state, State::Late | State::Aborted),
         };
         let timeout = START_TIMEOUT.min(self.located_at.since(ticket.since()) + EXPLAIN_AFTER);
         ticket.finish(cx, if is_late { Outcome::Late { timeout } } else { Outcome::InTime });

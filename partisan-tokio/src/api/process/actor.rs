@@ -16,7 +16,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use partisan_proto::driver::host::{
-    Dispatcher, Intake, MAX_RUN_COPIES, Runner, Scope, Step, catch_panic, caught, is_service,
+    Dispatcher, Intake, MAX_RUN_COPIES, ProcessKind, Runner, Scope, Step, catch_panic, caught,
+    is_service,
 };
 use partisan_proto::processes::behaviour::Report;
 use partisan_proto::processes::keyed::KeyedError;
@@ -159,6 +160,7 @@ pub(super) struct ActorTask {
     /// Whether the actor must move to the event loop before it can continue.
     pub(super) needs_loop: bool,
     is_lease_server: bool,
+    is_server: bool,
     /// The exit reason, set once the exiting actor's pending effects have been flushed.
     pub(super) end: Option<Box<ExitReason>>,
 }
@@ -187,7 +189,6 @@ pub(crate) fn actor_task(
 ) -> Task {
     let driver = &process.node().driver;
     caught(|| driver.machine.observe(NodeActivity::Spawned(process.id(), &*actor)));
-    process.state().set_actor();
     process.state().mailbox.set_label(|| caught(|| actor.label()).unwrap_or_default());
     if let Some(direct) = actor.direct_delivery() {
         process.state().mailbox.set_direct_delivery(direct);
@@ -200,9 +201,8 @@ pub(crate) fn actor_task(
 
     let about = (process.id(), process.operations().clone());
     let mut runner = Runner::new(actor, process.id(), name);
-    if runner.only_supervises() {
-        process.state().set_supervisor();
-    }
+    let kind = runner.kind();
+    process.state().set_kind(kind);
     runner.set_time_of_day(driver.machine.time_of_day());
     runner.set_rtt_estimator(driver.rtt.clone());
     runner.set_names(driver.node_names.clone());
@@ -225,6 +225,7 @@ pub(crate) fn actor_task(
         waits: None,
         needs_loop: false,
         is_lease_server,
+        is_server: kind == ProcessKind::Server,
         end: None,
     });
 
@@ -267,7 +268,7 @@ impl ActorTask {
             // Mark the handler as finished only after its reply has been sent. Otherwise a stopping
             // supervisor could kill the actor in between, and the reply would be lost.
             if !self.needs_loop {
-                self.process.state().set_running_handler(self.runner.running_handler());
+                self.publish_activity();
             }
             if !self.runner.output().is_idle() || self.waits.is_some() {
                 self.poll_output(task);
@@ -321,7 +322,7 @@ impl ActorTask {
         let intake = self.runner.intake();
         let polled = match intake {
             // A server keeps buffering inputs after its handler was refused. Once that buffer is full,
-            // the exit signal of a shutdown overtakes the mailbox, so `terminate` runs despite a backlog.
+            // the cut of a shutdown overtakes the mailbox, so `terminate` runs despite a backlog.
             Intake::All if self.runner.running_handler().is_some() => {
                 self.process.poll_entry_with(poll_own_step, task)
             }
@@ -429,13 +430,22 @@ impl ActorTask {
         let backlog = runner.backlog();
         with_step(&process.node().driver, process.id(), effects, |step| run(runner, step));
         IN_KEYED_SERVER.set(previous);
-        // Publish the running handler now, because an async handler may start in a step without
-        // effects, after which the task sleeps.
-        if effects.is_empty() {
-            process.state().set_running_handler(runner.running_handler());
-        }
         if runner.backlog() != backlog {
             process.state().mailbox.set_backlog(runner.backlog());
+        }
+        // Publish now, because an async handler may start in a step without effects, after which the task sleeps.
+        if effects.is_empty() {
+            self.publish_activity();
+        }
+    }
+
+    /// Tells a shutdown what the actor is doing.
+    #[inline]
+    pub(super) fn publish_activity(&self) {
+        self.process.state().set_running_handler(self.runner.running_handler());
+        if self.is_server {
+            self.process.state().set_workload(self.runner.workload());
+            self.process.publish_prefetched();
         }
     }
 
@@ -458,6 +468,9 @@ impl ActorTask {
     /// and then sends the actor back.
     fn visit_loop(mut self: Box<Self>) -> oneshot::Receiver<Box<Self>> {
         self.needs_loop = false;
+        if self.is_server && self.effects.iter().any(|it| matches!(it, Effect::End(_))) {
+            self.publish_activity();
+        }
         self.runner.drop_if_ended(&mut self.effects, catch_panic);
         let (back, returned) = oneshot::channel();
         self.process.operations().clone().run(move |event_loop| {

@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use partisan_proto::driver::host::ProcessKind;
 use partisan_proto::driver::host::{Attempt, EffectDriver, Obstacle, Output, Place, caught};
 use partisan_proto::interface::{self, Broadcast, Lane, ProcessAct};
 use partisan_proto::processes::behaviour::Report;
@@ -171,6 +172,9 @@ impl EffectDriver for Performer<'_> {
             _ = parent.state().expect(monitor.number);
         }
 
+        if caught(|| actor.is_keyed_server()) == Some(true) {
+            state.set_kind(ProcessKind::Keyed);
+        }
         if let Err(error) = event_loop.add_process(&state, options.clone(), supervisor) {
             tracing::warn!(parent = %parent.id(), %error, "an actor was not spawned");
             caught(|| drop(actor));
@@ -201,8 +205,14 @@ impl EffectDriver for Performer<'_> {
 
     fn report(&mut self, report: Box<Report>) {
         let process = self.actor.process.id();
-        if let Some(event_loop) = &mut self.event_loop {
-            event_loop.on_report(process, &report);
+        let driver = &self.actor.process.node().driver;
+        match &mut self.event_loop {
+            Some(event_loop) => event_loop.on_report(process, &report),
+            None if driver.is_stopping() => {
+                let report = report.clone();
+                driver.operations.run(move |event_loop| event_loop.on_report(process, &report));
+            }
+            None => {}
         }
         self.node().driver.log_report(process, &report);
     }

@@ -178,6 +178,14 @@ impl Process {
         entry
     }
 
+    /// A shutdown needs the exact count, to see that a backlog shrinks.
+    #[inline]
+    pub(crate) fn publish_prefetched(&self) {
+        if !self.prefetched.is_empty() && self.node().driver.is_stopping() {
+            self.state.mailbox.set_prefetched(self.prefetched.len());
+        }
+    }
+
     #[inline]
     fn has_prefetched(&self) -> bool {
         !self.prefetched.is_empty() || self.signals.due().is_some()

@@ -51,9 +51,8 @@
 //! **Exit.** A process exits when its code returns or panics, when it is killed, or when it
 //! receives an exit signal that it does not trap. In the last two cases its task is dropped at its
 //! current await point. When the node shuts down, it stops its processes in a defined
-//! [order](partisan_proto::driver::host::Stop), with [`ExitReason::Shutdown`]. Those that trap
-//! exits get a signal first, and are killed after
-//! [`DriverConfig::process_grace`](crate::settings::DriverConfig::process_grace).
+//! [order](partisan_proto::driver::stop::Stop), with [`ExitReason::Shutdown`]. A server handles its mailbox
+//! and runs `terminate`, any other process that traps exits gets a signal, and any other task is canceled.
 //!
 //! **Blocking work** must not run in the task of a process. Use
 //! [`spawn_blocking`](crate::behaviour::spawn_blocking) and await the result. If the process is
@@ -68,28 +67,8 @@
 //!
 //! # Graceful shutdown
 //!
-//! The manual has [a timeline](crate::manual::shutdown#when-a-node-stops) of these phases.
-//!
-//! `Node::shutdown` and `Node::retire` first hand over the node's shards. Running functions and
-//! `AsyncServer` handlers then finish, within 5 s (`driver.process_grace`). In that time, queued
-//! casts also wait for their sessions. They are lost if the dial outlasts the grace period. The
-//! node refuses new processes, and answers function calls from peers with `Overloaded`. Existing
-//! processes still serve. After half of that time, and 2.5 s at most, the next phase begins even if
-//! handlers still run, because a long poll may be waiting for a process to end.
-//!
-//! Next, processes end, within a `driver.process_grace` of their own. The node keeps renewing
-//! leases, and releases each as soon as its holder has ended.
-//!
-//! - A supervisor ends its children in reverse order, each as below, and restarts none. If one
-//!   does not trap exits, its handler must finish within the first grace period, and that wait
-//!   extends this one.
-//! - A process that traps exits gets an exit signal.
-//! - Any other actor finishes its running handler, flushes its output and ends. Its queued requests
-//!   fail with `Exited(Shutdown)`.
-//! - Any other task of `Node::spawn` is canceled at once.
-//!
-//! The servers of groups, topics and leases end last, and outgoing keyed calls finish. By default,
-//! all this takes at most 10 s after the handover. Queued answers are then sent, within a second.
+//! The manual has [the rules](crate::manual::shutdown#when-a-node-stops), and
+//! [`Stop`](partisan_proto::driver::stop::Stop) their details.
 //!
 //! `Node::leave` stops only keyed servers and lease holders, and only if the node has peers to hand
 //! over to. A holder that its supervisor restarts meanwhile gets `Unavailable`, because the node

@@ -60,13 +60,6 @@ impl EventLoop {
         Calls(self.adapter()).call(call, caller);
     }
 
-    /// Stops serving peers in the processes that the shutdown has just spared.
-    pub(crate) fn refuse_peers_of_spared_parents(&mut self) {
-        for process in self.core.take_spared_parents() {
-            Calls(CallAdapter::new(&self.driver)).refuse_peers(process);
-        }
-    }
-
     /// Handles the next request that the core has held during the startup.
     pub(crate) fn serve_held_call(&mut self) {
         if let Some((route, frame)) = self.core.take_held_call() {

@@ -75,9 +75,9 @@ impl CallTables {
         sum
     }
 
-    /// Whether any call frames count as [unsent](partisan_proto::Node::has_unsent_calls).
-    pub(crate) fn has_unsent(&self, routes: &Routes) -> bool {
-        self.main.table().delays_shutdown(routes)
+    /// For how many requests and replies a shutdown waits.
+    pub(crate) fn unsent_frames(&self, routes: &Routes) -> usize {
+        self.main.table().unsent_frames(routes)
     }
 
     pub(crate) fn has_calls_with(&self, peer: NodeId) -> bool {

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
+use futures_util::FutureExt;
 use partisan_proto::driver::tls::Greeting;
 use partisan_proto::types::{CloseReason, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
 use super::reader::Reader;
@@ -91,15 +93,53 @@ enum Outcome {
 /// Reads and writes until the connection closes or must be upgraded to TLS.
 async fn run(
     connection: &Arc<Connection>,
-    (mut from, mut to): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+    (from, to): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
     (reader, writer): (&mut Reader, &mut Writer),
     driver: &Arc<Driver>,
 ) -> Outcome {
+    let mut output = Output { connection, driver, writer, to, is_running: true };
+    let outcome = run_with(from, reader, &mut output).await;
+    output.is_running = false;
+    outcome
+}
+
+/// The writing side of a connection. If its task is dropped with the runtime, as when `main` returns, it writes
+/// what the socket takes without blocking.
+struct Output<'a, W: AsyncWrite + Unpin> {
+    connection: &'a Arc<Connection>,
+    driver: &'a Arc<Driver>,
+    writer: &'a mut Writer,
+    to: W,
+    is_running: bool,
+}
+
+impl<W: AsyncWrite + Unpin> Drop for Output<'_, W> {
+    fn drop(&mut self) {
+        let Self { connection, driver, writer, to, is_running } = self;
+        let shutdown = &driver.shutdown;
+        if shutdown.report.lock().is_some() {
+            shutdown.unflushed.fetch_add(connection.queue.load(), Ordering::Relaxed);
+        } else if *is_running
+            && !shutdown.is_aborted.load(Ordering::Acquire)
+            && driver.machine.writes_at_exit()
+            && !std::thread::panicking()
+        {
+            _ = unconstrained(writer.flush_at_exit(connection, to)).now_or_never();
+        }
+    }
+}
+
+async fn run_with(
+    mut from: impl AsyncRead + Unpin,
+    reader: &mut Reader,
+    output: &mut Output<'_, impl AsyncWrite + Unpin>,
+) -> Outcome {
+    let Output { connection, driver, writer, to, .. } = output;
     // `biased` starves no branch: all three normally stay pending, so each is polled every time.
     let cause = tokio::select! {
         biased;
         phase = closing(connection) => StopCause::Requested(phase),
-        written = writer.run(connection, &mut to, driver) => match written {
+        written = writer.run(connection, to, driver) => match written {
             Ok(()) => StopCause::UpgradeToTls,
             Err(_) => StopCause::WriteFailed,
         },
@@ -117,10 +157,10 @@ async fn run(
 
     match cause {
         StopCause::Requested(Phase::Flushing) => {
-            // Best effort: errors and the timeout are ignored, because the connection closes
-            // anyway.
+            // Errors and the timeout are ignored, because the connection closes anyway. A shutdown reports
+            // what is left in the queue.
             let flush = async {
-                if writer.flush(connection, &mut to).await.is_ok() {
+                if writer.flush(connection, to).await.is_ok() {
                     let _ = to.shutdown().await;
                 }
             };

@@ -130,6 +130,24 @@ impl Writer {
         }
     }
 
+    /// Like [`Writer::flush`], without timers, because the runtime may be gone.
+    pub(super) async fn flush_at_exit(
+        &mut self,
+        connection: &Connection,
+        to: &mut (impl AsyncWrite + Unpin),
+    ) -> io::Result<()> {
+        loop {
+            write(&mut self.control, to, usize::MAX, |_| {}).await?;
+            write(&mut self.app, to, usize::MAX, |_| {}).await?;
+            // Nothing may follow a hello before the TLS upgrade.
+            if connection.lane().is_none()
+                || !connection.queue.take(&mut self.control, &mut self.app)
+            {
+                return to.flush().await;
+            }
+        }
+    }
+
     #[inline]
     fn shrink_if_due(&mut self, connection: &Connection, context: &mut Context<'_>) {
         if self.usage.must_shrink(0, context) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::driver::built_in::{Release, RemoteSpawn};
-use partisan_proto::driver::host::caught;
+use partisan_proto::driver::host::{ProcessKind, caught};
 use partisan_proto::interface::{ProcessAct, SpawnOptions};
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{Serial, Target, Ticket};
@@ -58,12 +58,14 @@ pub(crate) struct Processes {
     supervised: OrderedMap<Serial, SupervisedTask>,
     barriers: Vec<oneshot::Sender<()>>,
     pub(crate) stopping: Option<Stopping>,
+    /// When the connections must be closed, once that shutdown has said goodbye.
+    pub(crate) shutdown_deadline: Option<Instant>,
 }
 
 impl Processes {
-    /// The deadline of the current shutdown phase, once processes have been asked to exit.
+    /// When a shutdown in progress must be polled.
     pub(crate) fn stops_at(&self) -> Option<Instant> {
-        Some(self.stopping.as_ref()?.stop.as_ref()?.wake_at())
+        Some(self.stopping.as_ref()?.stop.wake_at())
     }
 
     /// The state of a live process.
@@ -235,7 +237,9 @@ impl EventLoop {
         options: SpawnOptions,
         supervisor: Option<Serial>,
     ) -> Result<(), NodeError> {
-        if self.processes.stops_at().is_some() || self.core.is_stopping() {
+        // A shard that is still moving keeps serving.
+        let is_closed = self.driver.host_status.is_stopping() && state.kind() != ProcessKind::Keyed;
+        if is_closed || self.core.is_stopping() {
             return Err(CommandError::Stopping.into());
         }
 
@@ -303,11 +307,8 @@ impl EventLoop {
     /// Removes a process that has exited: it receives no more messages, and its task is aborted.
     pub(crate) fn on_process_ended(&mut self, process: Serial, reason: &ExitReason) {
         let Some(entry) = self.processes.entries.remove(&process) else { return };
-        if let Some(Stopping { stop: Some(stop), .. }) = &mut self.processes.stopping {
-            stop.on_ended(process);
-            if entry.state.running_handler().is_some() {
-                stop.on_unfinished_handler(reason);
-            }
+        if let Some(stopping) = &mut self.processes.stopping {
+            stopping.stop.on_ended(process, entry.state.unhandled());
         }
 
         let ProcessEntry { state, task, held } = entry;

@@ -1,9 +1,10 @@
 //! The state that the code of a process and the event loop share.
 
 use std::collections::HashMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use partisan_proto::driver::host::{Activity, ProcessKind, Workload};
 use partisan_proto::types::Serial;
 use partisan_proto::{CommandError, ProcessId, Signal};
 use tokio::sync::oneshot;
@@ -25,8 +26,10 @@ pub(crate) struct ProcessState {
     numbers: AtomicU64,
     /// Mirrors whether `expected` is an error, so that each call can check it without the lock.
     is_gone: AtomicBool,
-    is_actor: AtomicBool,
-    is_supervisor: AtomicBool,
+    /// Set for an actor.
+    kind: OnceLock<ProcessKind>,
+    /// The [`Workload`] of a server: `handled`, `casts` and `calls`, and whether it is terminating.
+    workload: ([AtomicU32; 3], AtomicBool),
     /// Set when a node shutdown asks this actor, which does not trap exits, to exit.
     must_end: AtomicBool,
     /// The number of the actor's running handler plus one, or zero if none runs.
@@ -74,8 +77,8 @@ impl ProcessState {
             mailbox: Arc::new(MailboxQueue::new(Some(id.serial), limits, flow)),
             numbers: AtomicU64::new(0),
             is_gone: AtomicBool::new(false),
-            is_actor: AtomicBool::new(false),
-            is_supervisor: AtomicBool::new(false),
+            kind: OnceLock::new(),
+            workload: Default::default(),
             must_end: AtomicBool::new(false),
             running_handler: AtomicU64::new(0),
             early_mail: Mutex::default(),
@@ -83,26 +86,54 @@ impl ProcessState {
         }
     }
 
-    pub(crate) fn set_actor(&self) {
-        self.is_actor.store(true, Ordering::Relaxed);
+    pub(crate) fn set_kind(&self, kind: ProcessKind) {
+        _ = self.kind.set(kind);
     }
 
-    pub(crate) fn is_actor(&self) -> bool {
-        self.is_actor.load(Ordering::Relaxed)
+    pub(crate) fn kind(&self) -> ProcessKind {
+        self.kind.get().copied().unwrap_or_default()
     }
 
-    pub(crate) fn set_supervisor(&self) {
-        self.is_supervisor.store(true, Ordering::Relaxed);
+    #[inline]
+    pub(crate) fn set_workload(
+        &self,
+        Workload { handled, casts, calls, is_terminating }: Workload,
+    ) {
+        let (counts, flag) = &self.workload;
+        counts
+            .iter()
+            .zip([handled, casts, calls])
+            .for_each(|(count, it)| count.store(it, Ordering::Release));
+        flag.store(is_terminating, Ordering::Release);
     }
 
-    pub(crate) fn is_supervisor(&self) -> bool {
-        self.is_supervisor.load(Ordering::Relaxed)
+    /// What the process is doing, for a shutdown.
+    pub(crate) fn activity(&self) -> Activity {
+        let kind = self.kind();
+        // The mailbox first, because inputs move from there to the server.
+        let (queued, is_idle) =
+            if kind == ProcessKind::Server { self.mailbox.unreceived() } else { (0, true) };
+        let [handled, casts, calls] =
+            self.workload.0.each_ref().map(|it| it.load(Ordering::Acquire));
+        let handler = self.running_handler();
+        // A step that runs on another thread right now has not been published yet.
+        let in_step = u32::from(!is_idle && queued == 0 && handler.is_none());
+        let casts = casts + queued as u32 + in_step;
+        let is_terminating = self.workload.1.load(Ordering::Acquire);
+        Activity { kind, handler, workload: Workload { handled, casts, calls, is_terminating } }
+    }
+
+    /// The casts and messages that a server has left behind at its exit.
+    pub(crate) fn unhandled(&self) -> usize {
+        let queued =
+            if self.kind() == ProcessKind::Server { self.mailbox.unreceived().0 } else { 0 };
+        queued + self.workload.0[1].load(Ordering::Acquire) as usize
     }
 
     /// Asks an actor to exit once its output is sent. Returns `false` if this is not an actor.
     pub(crate) fn end_if_actor(&self) -> bool {
         self.must_end.store(true, Ordering::Release);
-        self.is_actor()
+        self.kind() != ProcessKind::Task
     }
 
     #[inline]

@@ -1,30 +1,81 @@
-//! Performs the graceful shutdown of a node.
-//!
-//! The node first hands off its shards. The core's [`Stop`] then decides when each process is asked
-//! to exit, when it is killed, and when the node says goodbye to its peers.
+//! Performs the steps of a graceful shutdown, which the core's [`Stop`] decides.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
-use partisan_proto::driver::host::{Stop, StopStep};
+use partisan_proto::driver::host::{Activity, Role, ShutdownReport};
+use partisan_proto::driver::stop::{Stop, StopLimits, StopStep, StopView, Unsent};
 use partisan_proto::interface::ProcessAct;
 use partisan_proto::processes::behaviour::Report;
 use partisan_proto::types::Serial;
-use partisan_proto::{Command, ExitReason, ProcessId, Signal};
+use partisan_proto::{ChannelId, Command, ExitReason, Instant, Node, ProcessId, Signal};
 use tokio::sync::oneshot;
 
 use super::OperationSender;
+use crate::driver::connections::PeerLane;
 use crate::driver::event_loop::{EventLoop, Reply};
+use crate::types::sync::Mutex;
 
 /// A graceful shutdown in progress, and the callers that wait for it.
 #[derive(Debug)]
 pub(crate) struct Stopping {
-    /// `None` until the node has handed over its shards.
-    pub(crate) stop: Option<Stop>,
+    pub(crate) stop: Box<Stop>,
     /// The callers of `retire`, which wait for the node to leave the cluster.
     leaves: Vec<Reply>,
     replies: Vec<Reply>,
     /// Whether functions were running in the previous turn of the event loop.
     had_functions: bool,
+}
+
+/// What a `Service` tells the shutdown of its node, and what that has cut.
+#[derive(Debug, Default)]
+pub(crate) struct ShutdownState {
+    /// The rest of `exit_within` when the node begins to shut down.
+    pub(crate) time_left: Mutex<Option<Duration>>,
+    pub(crate) has_own_work: AtomicBool,
+    /// Whether the node stops like a crash, and so writes nothing more.
+    pub(crate) is_aborted: AtomicBool,
+    /// The bytes that connections have dropped since the goodbye.
+    pub(crate) unflushed: AtomicUsize,
+    pub(crate) report: Mutex<Option<ShutdownReport>>,
+}
+
+struct View<'a> {
+    event_loop: &'a EventLoop,
+    has_functions: bool,
+}
+
+impl StopView for View<'_> {
+    fn node(&self) -> &Node {
+        &self.event_loop.core
+    }
+
+    fn processes(&self) -> Vec<(Serial, Role)> {
+        self.event_loop.driver.mailboxes.directory.read().roles()
+    }
+
+    fn activity(&self, process: Serial) -> Option<Activity> {
+        Some(self.event_loop.processes.entries.get(&process)?.state.activity())
+    }
+
+    fn label(&self, process: Serial) -> String {
+        let entry = self.event_loop.processes.entries.get(&process);
+        entry.map_or("", |entry| entry.state.mailbox.label()).into()
+    }
+
+    fn unsent(&self) -> Unsent {
+        let EventLoop { connections, driver, core, .. } = self.event_loop;
+        let bytes = Unsent::bytes_of(connections.values().map(|it| it.queue.load()));
+        Unsent { bytes, calls: driver.calls.unsent_frames(core.routes()) }
+    }
+
+    fn has_functions(&self) -> bool {
+        self.has_functions
+    }
+
+    fn has_own_work(&self) -> bool {
+        self.event_loop.driver.shutdown.has_own_work.load(Ordering::Acquire)
+    }
 }
 
 impl EventLoop {
@@ -39,8 +90,13 @@ impl EventLoop {
         self.finish_startup();
         // Start the handover. Its reply is not needed, because `continue_stop` polls the core.
         self.command(Command::HandOver, oneshot::channel().0);
+
+        let mut limits = StopLimits::from(self.driver.limits.process_grace);
+        limits.flush_deadline = self.driver.limits.flush_deadline;
+        limits.shutdown_grace = self.driver.limits.store_grace();
+        limits.exit_within = *self.driver.shutdown.time_left.lock();
         self.processes.stopping = Some(Stopping {
-            stop: None,
+            stop: Box::new(Stop::new(self.driver.clock(), limits)),
             leaves: Vec::new(),
             replies: vec![reply],
             had_functions: false,
@@ -57,110 +113,98 @@ impl EventLoop {
 
     /// Performs the shutdown steps that are due.
     pub(crate) fn continue_stop(&mut self) {
-        // Fence the fast path, so that one process cannot reach another before both are signaled.
-        let operations = self.processes.stopping.as_ref().map(|_| self.driver.operations.clone());
-        let _fence = operations.as_ref().map(OperationSender::fence);
-
-        // The processes' grace period starts only after the core's handover.
-        if let Some(Stopping { stop: stop @ None, .. }) = &mut self.processes.stopping
-            && !self.core.is_handing_over()
-        {
-            let now = self.driver.clock();
-            let grace = self.driver.limits.process_grace;
-            self.driver.host_status.on_stop();
-            self.driver.calls.on_stopping();
-            let entries = &self.processes.entries;
-            let is_supervisor =
-                |process| entries.get(&process).is_some_and(|it| it.state.is_supervisor());
-            let all = Stop::of_all(now, grace, &self.driver.mailboxes.directory.read());
-            self.core.on_processes_stopping(stop.insert(all.with_supervisors(is_supervisor)));
-        }
-
         let Some(stopping) = &mut self.processes.stopping else { return };
         // Wait one more turn after the last function returns, because its reply may be queued.
         let is_running = self.driver.functions.has_running();
-        let has_functions = stopping.had_functions || is_running;
-        stopping.had_functions = is_running;
+        let has_functions =
+            std::mem::replace(&mut stopping.had_functions, is_running) || is_running;
+        // Fence the fast path, so that one process cannot reach another before both are signaled.
+        let operations = self.driver.operations.clone();
+        let _fence = OperationSender::fence(&operations);
 
         while let Some(step) = self.poll_stop(has_functions) {
             match step {
-                StopStep::Ask(process) => self.ask_to_end(process),
-                StopStep::Kill(process) => self.kill_overdue(process),
-                StopStep::Goodbye => {
-                    let Some(Stopping { leaves, replies, .. }) = self.processes.stopping.take()
-                    else {
-                        return;
-                    };
-                    if is_running {
-                        tracing::warn!("a function did not end in time and was canceled");
-                    }
-                    self.driver.flush_followers();
-                    self.stop_serving();
-                    leaves.into_iter().for_each(|reply| self.command(Command::Leave, reply));
-                    replies.into_iter().for_each(|reply| self.command(Command::Stop, reply));
+                StopStep::Close => {
+                    self.driver.host_status.on_stop();
+                    self.driver.calls.on_stopping();
+                    self.core.on_processes_stopping();
+                    self.driver.functions.restrict(true);
                 }
+                StopStep::Deliver(process, payload) => {
+                    let lane = PeerLane::local(self.driver.me, ChannelId::DEFAULT);
+                    let state = self.processes.state(process);
+                    state.inspect(|it| it.mailbox.push_admitted(lane, false, payload));
+                }
+                StopStep::Signal(process, signal) => self.signal(process, signal),
+                StopStep::End(process) => self.shut_down(process),
+                StopStep::Kill(process) => self.end_process(process, ExitReason::Killed),
+                StopStep::Goodbye(deadline) => self.say_goodbye(deadline),
             }
             self.settle();
         }
     }
 
     fn poll_stop(&mut self, has_functions: bool) -> Option<StopStep> {
-        self.refuse_peers_of_spared_parents();
-
-        // Move `stop` out temporarily, because `observe` needs to borrow `self.processes`.
-        let mut stop = self.processes.stopping.as_mut()?.stop.take()?;
-        let now = self.driver.clock();
-        let has_functions = has_functions || self.core.has_waiting_casts();
-        let handler_of = |process| self.processes.state(process)?.running_handler();
-        let traps_exits = |process| self.core.shutdown_signal(process).is_some();
-        stop.observe_with(now, has_functions, handler_of, traps_exits, self.core.spared_parents());
-        let has_unsent_calls =
-            self.driver.calls.has_unsent(self.core.routes()) || self.core.has_unsent_calls();
-        let step = stop.poll(now, has_unsent_calls || self.core.has_unsent_broadcasts());
-        self.driver.functions.restrict(stop.allows_local_functions());
-        for (serial, report) in stop.take_reports() {
-            self.driver.log_report(ProcessId { serial, ..self.driver.own.id }, &report);
+        // Move it out temporarily, because the view borrows the event loop.
+        let mut stopping = self.processes.stopping.take()?;
+        let step =
+            stopping.stop.poll(self.driver.clock(), &View { event_loop: self, has_functions });
+        if self.driver.host_status.is_stopping() {
+            self.driver.functions.restrict(stopping.stop.allows_local_functions());
         }
-        self.processes.stopping.as_mut()?.stop = Some(stop);
+        self.processes.stopping = Some(stopping);
         step
+    }
+
+    fn say_goodbye(&mut self, deadline: Instant) {
+        let Some(Stopping { stop, leaves, replies, .. }) = self.processes.stopping.take() else {
+            return;
+        };
+        *self.driver.shutdown.report.lock() = Some(stop.into_report());
+        self.processes.shutdown_deadline = Some(deadline);
+
+        self.driver.flush_followers();
+        self.stop_serving();
+        leaves.into_iter().for_each(|reply| self.command(Command::Leave, reply));
+        replies.into_iter().for_each(|reply| self.command(Command::Stop, reply));
+    }
+
+    /// Adds what the connections could not flush to the report, and logs it.
+    pub(crate) fn report_shutdown(&self) {
+        let mut stored = self.driver.shutdown.report.lock();
+        let report = stored.get_or_insert_default();
+        report.unsent_bytes = self.driver.shutdown.unflushed.load(Ordering::Relaxed);
+        if !report.is_clean() {
+            let report = Report::ShutdownCut(Box::new(report.clone()));
+            drop(stored);
+            self.driver.log_report(self.driver.own.id, &report);
+        }
     }
 
     /// Offers an act to the shutdown in progress. Returns whether that has taken it over.
     pub(crate) fn intercept(&mut self, process: Serial, act: &ProcessAct) -> bool {
-        let Some(Stopping { stop: Some(stop), .. }) = &mut self.processes.stopping else {
-            return false;
-        };
-        let process = ProcessId { serial: process, ..self.driver.own.id };
-        stop.intercept(self.driver.clock(), process, act, |child| {
-            self.processes.entries.get(&child).is_some_and(|entry| entry.state.is_actor())
-                && self.core.shutdown_signal(child).is_none()
-        })
+        let Some(mut stopping) = self.processes.stopping.take() else { return false };
+        let sender = ProcessId { serial: process, ..self.driver.own.id };
+        let is_taken =
+            stopping.stop.intercept(sender, act, &View { event_loop: self, has_functions: false });
+        self.processes.stopping = Some(stopping);
+        is_taken
     }
 
     pub(crate) fn on_report(&mut self, process: ProcessId, report: &Report) {
-        if let Some(Stopping { stop: Some(stop), .. }) = &mut self.processes.stopping {
-            stop.on_report(self.driver.clock(), process, report);
+        if let Some(stopping) = &mut self.processes.stopping {
+            stopping.stop.on_report(self.driver.clock(), process.serial, report);
         }
     }
 
-    fn ask_to_end(&mut self, process: Serial) {
-        match (self.core.shutdown_signal(process), self.processes.state(process)) {
-            (Some(signal), _) => self.signal(process, signal),
+    fn shut_down(&mut self, process: Serial) {
+        match self.processes.state(process) {
             // This signal only wakes the actor. It exits once its handler and its output are done.
-            (None, Some(state)) if state.end_if_actor() => {
+            Some(state) if state.end_if_actor() => {
                 state.signal(Signal::Exit { from: state.id, reason: ExitReason::Shutdown });
             }
-            (None, _) => self.end_process(process, ExitReason::Shutdown),
+            _ => self.end_process(process, ExitReason::Shutdown),
         }
-    }
-
-    fn kill_overdue(&mut self, process: Serial) {
-        let stop = self.processes.stopping.as_ref().and_then(|it| it.stop.as_ref());
-        let reason = stop.map_or(ExitReason::Killed, |stop| stop.kill_reason(process));
-        if reason == ExitReason::Killed {
-            tracing::warn!(process = process.0, "a process did not end in time and was killed");
-        }
-        self.end_process(process, reason);
     }
 
     fn end_process(&mut self, process: Serial, reason: ExitReason) {

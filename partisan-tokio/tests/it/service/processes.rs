@@ -145,12 +145,13 @@ fn signals_end_a_service_whose_application_hangs() {
     };
 
     let mut service = start("work", "1h");
+    let began = std::time::Instant::now();
     service.signal("TERM");
     service.await_line("the work is told");
     service.await_answer(&["health", "--json"], r#""healthy":true,"ready":false"#);
-    service.signal("TERM");
+    assert_eq!(service.signal_until_exit("TERM"), Some(0));
+    assert!(began.elapsed() >= Duration::from_secs(1), "an early repetition is the same request");
     service.await_line("has stopped");
-    assert_eq!(service.await_exit(), Some(0));
 
     let mut service = start("start", "10ms");
     service.signal("TERM");
@@ -179,10 +180,9 @@ fn the_deadline_or_a_further_signal_ends_a_blocked_process() {
     assert!(signaled.ctl(&["health"]).status.success());
     signaled.signal("TERM");
     signaled.await_line("has stopped");
-    signaled.signal("INT");
 
     let mut overdue = start("runtime", "50");
     overdue.signal("TERM");
 
-    assert_eq!([signaled.await_exit(), overdue.await_exit()], [Some(1); 2]);
+    assert_eq!([signaled.signal_until_exit("INT"), overdue.await_exit()], [Some(1); 2]);
 }

@@ -15,9 +15,9 @@ use crate::support::{name, named, pass, simulated_driver};
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A cast keeps it busy for that long. Its `terminate` never ends.
+/// A cast keeps it busy for that long. Its `terminate` takes as long as its last cast.
 #[derive(Debug)]
-struct Sleeper;
+struct Sleeper(Duration);
 
 impl Protocol for Sleeper {
     type Call = ();
@@ -29,16 +29,17 @@ impl AsyncServer for Sleeper {
     async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
 
     async fn handle_cast(&mut self, span: Duration, cx: &AsyncContext) {
+        self.0 = span;
         cx.sleep(span).await;
     }
 
     async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
-        cx.sleep(HOUR).await;
+        cx.sleep(self.0).await;
     }
 }
 
 fn sleeper(id: &str) -> ChildSpec {
-    ChildSpec::new(id, || AsyncServerProcess::of_async(Sleeper)).name(named(id))
+    ChildSpec::new(id, || AsyncServerProcess::of_async(Sleeper(Duration::ZERO))).name(named(id))
 }
 
 /// A node with the default grace periods.
@@ -69,7 +70,7 @@ async fn while_the_node_runs_a_child_that_does_not_trap_exits_ends_at_once() {
 async fn at_a_shutdown_the_childs_own_limit_applies_before_the_shared_deadline() {
     // The supervisor is asked to stop after 2.5 s.
     for (shutdown, tenths) in
-        [(Shutdown::Kill, 25), (Shutdown::After(SECOND), 35), (Shutdown::Infinity, 47)]
+        [(Shutdown::Kill, 25), (Shutdown::After(SECOND), 35), (Shutdown::Infinity, 160)]
     {
         let (node, _top) = stuck(shutdown).await;
         let began = Instant::now();
@@ -79,19 +80,8 @@ async fn at_a_shutdown_the_childs_own_limit_applies_before_the_shared_deadline()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_child_that_uses_up_the_grace_period_causes_a_warning() {
-    let node = start().await;
-    let slow = sleeper("slow").trap_exit().shutdown(Shutdown::Infinity);
-    let top = Supervisor::new(Strategy::OneForOne).child(sleeper("store")).child(slow);
-    node.start_supervisor(top).await.unwrap();
-    node.shutdown().await;
-    // One warning names the child, and one counts its `terminate` as cut.
-    assert_eq!(node.counters().reported_warnings, 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn one_warning_covers_the_handlers_that_were_cut_and_none_those_that_finished() {
-    for (span, warnings) in [(4 * SECOND, 0), (HOUR, 1)] {
+async fn one_error_covers_the_handlers_that_were_cut_and_none_those_that_finished() {
+    for (span, killed) in [(4 * SECOND, 0), (HOUR, 2)] {
         let node = start().await;
         let top = Supervisor::new(Strategy::OneForOne).child(sleeper("a")).child(sleeper("b"));
         node.start_supervisor(top).await.unwrap();
@@ -100,6 +90,7 @@ async fn one_warning_covers_the_handlers_that_were_cut_and_none_those_that_finis
         }
         pass(SECOND).await;
         node.shutdown().await;
-        assert_eq!(node.counters().reported_warnings, warnings);
+        assert_eq!(node.shutdown_report().unwrap().killed_processes, killed);
+        assert_eq!(node.counters().reported_errors, u64::from(killed > 0));
     }
 }

@@ -91,6 +91,17 @@ impl Process {
         assert!(sent.success());
     }
 
+    /// Repeats a signal until the process exits, and returns its exit code.
+    pub fn signal_until_exit(&mut self, name: &str) -> Option<i32> {
+        let end = Instant::now() + DEADLINE;
+        while self.child.try_wait().unwrap().is_none() {
+            assert!(Instant::now() < end, "still running");
+            self.signal(name);
+            self.seen.extend(self.lines.recv_timeout(POLL_INTERVAL));
+        }
+        self.await_exit()
+    }
+
     pub fn ctl(&self, arguments: &[&str]) -> Output {
         let mut command = partisan(&["ctl", "--control"]);
         command.arg(&self.socket).args(arguments);

@@ -117,20 +117,12 @@ mod blocked_before_slow_save {
     in_virtual_time!(blocked_before_slow_save);
 }
 
-mod stuck_without_helper {
-    in_virtual_time!(stuck_without_helper);
+mod stuck_database {
+    in_virtual_time!(stuck_database);
 }
 
-mod hurried_without_helper {
-    in_virtual_time!(hurried_without_helper);
-}
-
-mod delayed_without_helper {
-    in_virtual_time!(delayed_without_helper);
-}
-
-mod blocked_without_helper {
-    in_virtual_time!(blocked_without_helper);
+mod blocked_by_database {
+    in_virtual_time!(blocked_by_database);
 }
 
 mod blocked_before_idle_pool {
@@ -139,10 +131,6 @@ mod blocked_before_idle_pool {
 
 mod helper_beside_other_tree {
     in_virtual_time!(helper_beside_other_tree);
-}
-
-mod peers_without_helper {
-    in_virtual_time!(peers_without_helper);
 }
 
 mod linked_helper {

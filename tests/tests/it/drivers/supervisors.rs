@@ -2,18 +2,16 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use partisan_proto::processes::behaviour::supervisor::{Backoff, Shutdown, Strategy};
+use partisan_proto::processes::behaviour::supervisor::{Backoff, Strategy};
 use partisan_proto::processes::behaviour::{
-    AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, ChildSpec, GenServer, Init,
-    Next, Protocol, ServerProcess, ServerRef, Supervisor, SupervisorProcess,
+    AsyncContext, AsyncServer, AsyncServerProcess, ChildSpec, Protocol, ServerRef, Supervisor,
+    SupervisorProcess,
 };
-use partisan_proto::processes::{ActorContext, Input};
-use partisan_proto::types::Target;
 use partisan_proto::{Duration, ExitReason, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Case;
-use super::scripted::{Log, Scripted, describe, name};
+use super::scripted::{Log, Scripted, name};
 
 const MOMENT: Duration = Duration::from_millis(50);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -29,8 +27,6 @@ enum Step {
     /// Calls a worker, and logs whether it has replied.
     Call(String),
     Cast(String, Vec<Self>),
-    /// Sends an empty message to the process `peer` on a node.
-    Tell(NodeId),
 }
 
 fn say(line: &str) -> Step {
@@ -68,9 +64,6 @@ impl Worker {
                         cx.call(&ServerRef::<Self>::named(node, name(&id)), &(), Some(HOUR)).await;
                     self.log.push(if reply.is_ok() { "replied" } else { "failed" });
                 }
-                Step::Tell(peer) => {
-                    cx.act(move |cx| cx.send(&(peer, name("peer")).into(), Default::default()))
-                }
                 Step::Cast(id, steps) => {
                     cx.cast(&ServerRef::<Self>::named(node, name(&id)), &steps).unwrap();
                 }
@@ -98,33 +91,6 @@ impl AsyncServer for Worker {
 
     async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
         self.perform(self.terminate.clone(), cx).await;
-    }
-}
-
-/// Has a linked helper, and defers each reply for good.
-#[derive(Debug)]
-struct Silent;
-
-impl Protocol for Silent {
-    type Call = ();
-    type Reply = ();
-    type Cast = ();
-}
-
-impl GenServer for Silent {
-    type Continue = ();
-
-    fn init(&mut self, cx: &mut ActorContext<'_>) -> Init<Self> {
-        cx.spawn_link(Box::new(Scripted::new(|_, _| {})));
-        Init::Run(Next::Wait)
-    }
-
-    fn handle_call(&mut self, (): (), _: Caller<()>, _: &mut ActorContext<'_>) -> CallResult<Self> {
-        CallResult::later()
-    }
-
-    fn handle_cast(&mut self, (): (), _: &mut ActorContext<'_>) -> Next<Self> {
-        Next::Wait
     }
 }
 
@@ -226,7 +192,7 @@ pub(super) fn blocked_sibling(_: [NodeId; 3], log: &Log) -> Case {
     )
 }
 
-/// A supervisor without children has nothing to save, so it leaves its time to the blocked handler.
+/// Like [`blocked_sibling`], beside a nested supervisor.
 pub(super) fn blocked_before_idle_pool(_: [NodeId; 3], log: &Log) -> Case {
     let pool =
         ChildSpec::new("pool", || SupervisorProcess::new(Supervisor::new(Strategy::OneForOne)));
@@ -239,10 +205,10 @@ pub(super) fn blocked_before_slow_save(_: [NodeId; 3], log: &Log) -> Case {
     let slow =
         Worker::child(log, "slow", vec![], vec![Step::Sleep(80 * MOMENT), say("slow saved")]);
     let supervisor = Supervisor::new(Strategy::OneForOne).child(slow);
-    case(blocked_store(supervisor, log), true, &["ready", "failed", "slow saved"])
+    case(blocked_store(supervisor, log), true, &["ready", "slow saved", "failed", "saved"])
 }
 
-/// The first child stops last, although the process that it has spawned with a link stops first.
+/// The first child stops last, and so does the process that it has spawned with a link.
 pub(super) fn linked_helper(_: [NodeId; 3], log: &Log) -> Case {
     let save = vec![Step::Sleep(MOMENT), Step::Call("database".into())];
     let supervisor = Supervisor::new(Strategy::OneForOne)
@@ -251,37 +217,7 @@ pub(super) fn linked_helper(_: [NodeId; 3], log: &Log) -> Case {
     case(supervisor, true, &["ready", "replied"])
 }
 
-/// Without its helper, the parent answers only its own node. A call that it had not answered fails too.
-pub(super) fn peers_without_helper([peer, node, _]: [NodeId; 3], log: &Log) -> Case {
-    let silent = ChildSpec::new("silent", || ServerProcess::new(Silent));
-    let started =
-        vec![Step::Sleep(MOMENT), Step::Tell(peer), Step::Sleep(10 * MOMENT), say("ready")];
-    let save = vec![Step::Sleep(10 * MOMENT), Step::Call("database".into())];
-    let supervisor = Supervisor::new(Strategy::OneForOne)
-        .child(silent.name(name("silent")))
-        .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
-        .child(Worker::child(log, "store", started, save));
-
-    let call = move |cx: &mut ActorContext<'_>, id: &str| {
-        let request = ServerRef::<Worker>::write_call(&()).unwrap();
-        cx.call(Target::from((node, name(id))).into(), request, Some(HOUR))
-    };
-    let shared = log.clone();
-    let calls = Scripted::on_input(move |cx, input| match input {
-        Input::Message { .. } => _ = call(cx, "silent"),
-        answer => {
-            shared.push(describe(&answer));
-            if shared.len() == 2 {
-                call(cx, "database");
-            }
-        }
-    });
-    let mut case = case(supervisor, true, &["ready", "exited shutdown", "Overloaded", "replied"]);
-    case.processes.insert(0, (0, "peer", calls));
-    case
-}
-
-/// Like [`linked_helper`], beside a second tree that has to save. The parent then exits with its helper.
+/// Like [`linked_helper`], beside a second tree that has to save.
 pub(super) fn helper_beside_other_tree(_: [NodeId; 3], log: &Log) -> Case {
     let pause = || Step::Sleep(20 * MOMENT);
     let save = vec![pause(), Step::Call("database".into())];
@@ -295,14 +231,14 @@ pub(super) fn helper_beside_other_tree(_: [NodeId; 3], log: &Log) -> Case {
         vec![say("saved")],
     ));
 
-    let mut both = case(first, true, &["ready", "saved", "failed"]);
+    let mut both = case(first, true, &["ready", "saved", "replied"]);
     let starters = case(second, true, &[]).processes.into_iter();
     both.processes.extend(starters.map(|(node, _, actor)| (node, "second", actor)));
     both
 }
 
-/// A parent that is stuck without its linked process takes none of the grace period from a sibling that waits for it.
-pub(super) fn stuck_without_helper(_: [NodeId; 3], log: &Log) -> Case {
+/// A stuck server is killed in time for the `terminate` that waits for it.
+pub(super) fn stuck_database(_: [NodeId; 3], log: &Log) -> Case {
     let stall = Step::Cast("database".into(), vec![Step::Sleep(HOUR)]);
     let save = vec![stall, Step::Call("database".into()), Step::Sleep(88 * MOMENT), say("saved")];
     let supervisor = Supervisor::new(Strategy::OneForOne)
@@ -311,27 +247,8 @@ pub(super) fn stuck_without_helper(_: [NodeId; 3], log: &Log) -> Case {
     case(supervisor, true, &["ready", "failed", "saved"])
 }
 
-/// Like [`stuck_without_helper`], for a sibling with a short timeout. That timeout still ends it.
-pub(super) fn hurried_without_helper(_: [NodeId; 3], log: &Log) -> Case {
-    let stall = Step::Cast("database".into(), vec![Step::Sleep(HOUR)]);
-    let save = vec![
-        stall,
-        Step::Call("database".into()),
-        Step::Sleep(30 * MOMENT),
-        say("saved"),
-        Step::Sleep(20 * MOMENT),
-        say("late"),
-    ];
-    let store = Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save);
-    let supervisor = Supervisor::new(Strategy::OneForOne)
-        .child(Worker::child(log, "first", vec![], vec![say("last")]))
-        .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
-        .child(store.shutdown(Shutdown::After(40 * MOMENT)));
-    case(supervisor, true, &["ready", "failed", "saved", "last"])
-}
-
-/// Like [`stuck_without_helper`], for a sibling whose handler is already waiting.
-pub(super) fn blocked_without_helper(_: [NodeId; 3], log: &Log) -> Case {
+/// Like [`stuck_database`], for a sibling whose handler is already waiting.
+pub(super) fn blocked_by_database(_: [NodeId; 3], log: &Log) -> Case {
     let handler = vec![
         Step::Sleep(MOMENT),
         say("ready"),
@@ -342,16 +259,4 @@ pub(super) fn blocked_without_helper(_: [NodeId; 3], log: &Log) -> Case {
         .child(Worker::child(log, "database", vec![Step::SpawnLink, Step::Sleep(HOUR)], vec![]))
         .child(Worker::child(log, "store", handler, vec![say("saved")]));
     case(supervisor, true, &["ready", "failed", "saved"])
-}
-
-/// Like [`stuck_without_helper`], with a handler whose turn it delays beyond the handlers' deadline.
-pub(super) fn delayed_without_helper(_: [NodeId; 3], log: &Log) -> Case {
-    let stall = Step::Cast("database".into(), vec![Step::Sleep(HOUR)]);
-    let work = Step::Cast("worker".into(), vec![Step::Sleep(70 * MOMENT), say("done")]);
-    let save = vec![stall, Step::Call("database".into()), work, Step::Sleep(50 * MOMENT)];
-    let supervisor = Supervisor::new(Strategy::OneForOne)
-        .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
-        .child(Worker::child(log, "worker", vec![], vec![]))
-        .child(Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save));
-    case(supervisor, true, &["ready", "failed", "done"])
 }

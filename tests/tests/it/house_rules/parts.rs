@@ -33,6 +33,7 @@ const RUNTIME: &[&str] = &[
     "mailbox",
     "description",
     "report",
+    "shutdown_report",
     "envelope",
 ];
 

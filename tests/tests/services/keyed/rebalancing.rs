@@ -106,13 +106,13 @@ fn a_nested_call_on_the_last_host_fails_fast_with_no_host_during_shutdown() {
 }
 
 #[test]
-fn the_grace_period_bounds_the_final_write_of_a_server_that_stops_itself() {
+fn the_final_write_of_a_server_that_stops_itself_is_bounded() {
     with_lab(1, Plan { final_write: 100 * MINUTE, ..Plan::DEFAULT }, async |lab| {
         lab.call("a", Job::End, SECOND).await.unwrap();
         let began = Instant::now();
         // The count starts again at 1, because the final write was cut off.
         assert_eq!(lab.call("a", QUICK, MINUTE).await, Ok((1, name(1).id())));
-        assert!((3 * SECOND..5 * SECOND).contains(&began.elapsed()), "{:?}", began.elapsed());
+        assert!((30 * SECOND..32 * SECOND).contains(&began.elapsed()), "{:?}", began.elapsed());
     });
 }
 

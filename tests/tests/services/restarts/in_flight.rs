@@ -116,10 +116,10 @@ async fn call_during(fault: Fault, simulation: &Simulation) -> Outcome<Vec<Reque
     let runs = Runs::default();
     serve(callee, &runs, fault == Fault::StuckFunction).await?;
 
-    // With a stuck function, the goodbye comes after the whole grace period.
+    // With a stuck function, the goodbye comes at the cut of functions.
     let calls = join_all((0..CALLS).map(async |number| {
         let is_late = fault == Fault::StuckFunction && number > 0;
-        pass(MILLISECOND * number + 5 * SECOND * u32::from(is_late)).await;
+        pass(MILLISECOND * number + 17 * SECOND * u32::from(is_late)).await;
         call(caller, callee, number).await
     }));
     let stop = async {

@@ -4,6 +4,7 @@
 mod in_flight;
 mod queued;
 mod startup;
+mod stops;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

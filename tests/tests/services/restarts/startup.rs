@@ -317,3 +317,35 @@ fn an_endpoint_holds_mail_for_its_processes_mailboxes_and_functions() {
     network[1].finish_startup(now);
     assert_eq!(next_answer(&mut network), Some(Err(CallError::Failed(Failure::NoFunction))));
 }
+
+#[test]
+fn by_default_a_starting_service_holds_casts_but_no_calls() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let runs = Runs::default();
+        for number in 0..2 {
+            let runs = runs.clone();
+            let program = move |settings: Settings| {
+                let runs = runs.clone();
+                async move {
+                    let roster = false;
+                    let text = MANAGERS[0].settings(number, roster);
+                    let service = Service::start(ServiceOptions::from(settings).toml(text)).await?;
+                    pass(10 * SECOND).await;
+                    start_worker(service.node(), &runs).await?;
+                    service.run().await;
+                    Outcome::Ok(())
+                }
+            };
+            simulation.start(name(number).as_str(), program);
+        }
+
+        pass(5 * SECOND).await;
+        let caller = simulation.network().node(id(1)).ok_or("the caller is not running")?;
+        let worker = caller.server::<Worker>((id(0), worker_name()));
+        worker.cast(&1).await;
+        assert_eq!(worker.call(&2).await.unwrap_err().failure(), Some(&Failure::NoProcess));
+        pass(10 * SECOND).await;
+        assert_eq!(runs.list(), [1]);
+        Ok(())
+    });
+}

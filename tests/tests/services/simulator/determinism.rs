@@ -436,7 +436,8 @@ async fn end(task: &Task) -> Outcome {
     if node.id() < peer && task.number.is_multiple_of(2) {
         report! { task; node.retire().await; }
     } else if node.id() < peer {
-        node.shutdown().await
+        node.shutdown().await;
+        report! { task; node.shutdown_report(); }
     } else {
         node.abort().await
     }

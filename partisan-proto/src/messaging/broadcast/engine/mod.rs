@@ -183,20 +183,21 @@ impl Engine {
         if Shutdown::needs_all_neighbors(cx, &self.flow, &self.log, &self.links) {
             self.choose_links(cx, usize::MAX);
         }
-        if self.has_unsent(cx.me.instance, cx.routes) {
+        if self.unsent(cx.me.instance, cx.routes) > 0 {
             self.flow.start_ticking(cx);
         }
     }
 
     fn handing_over(&self, cx: &Env<'_>) -> Vec<Instance> {
         let me = cx.me.instance;
-        self.shutdown.awaited(&self.flow, &self.log, &self.links, me, cx.routes).collect()
+        let pending = self.shutdown.pending(&self.flow, &self.log, &self.links, me, cx.routes);
+        pending.map(|(origin, _)| origin).collect()
     }
 
-    /// Whether a graceful shutdown should wait for the neighbors.
-    pub(super) fn has_unsent(&self, me: Instance, routes: &Routes) -> bool {
-        let mut awaited = self.shutdown.awaited(&self.flow, &self.log, &self.links, me, routes);
-        self.flow.has_unsent() || awaited.next().is_some()
+    /// How many messages a graceful shutdown should wait for, counted for each neighbor.
+    pub(super) fn unsent(&self, me: Instance, routes: &Routes) -> u64 {
+        let pending = self.shutdown.pending(&self.flow, &self.log, &self.links, me, routes);
+        pending.map(|(_, count)| count).fold(self.flow.unsent(), u64::saturating_add)
     }
 
     /// Hands everything to the driver before the sessions close. That includes the unvalidated messages from

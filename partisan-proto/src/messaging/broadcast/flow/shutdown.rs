@@ -103,18 +103,20 @@ impl Shutdown {
             && flow.application_origins(log).any(|origin| handover.may_hold_last_copy(origin))
     }
 
-    /// The origins for whose acknowledgments the shutdown waits.
-    pub(crate) fn awaited<'a>(
+    /// The origins for whose acknowledgments the shutdown waits, each with how many are missing.
+    pub(crate) fn pending<'a>(
         &self,
         flow: &'a FlowControl,
         log: &'a Log,
         links: &'a Links,
         me: Instance,
         routes: &'a Routes,
-    ) -> impl Iterator<Item = Instance> {
+    ) -> impl Iterator<Item = (Instance, u64)> {
         let handover = Handover { flow, log, links, routes, me };
         let origins = flow.application_origins(log).take_while(|_| self.has_begun);
-        origins.filter(move |origin| handover.is_pending(*origin))
+        origins
+            .map(move |origin| (origin, handover.pending(origin)))
+            .filter(|(_, count)| *count > 0)
     }
 
     /// Hands the unsent messages to the driver before the sessions close, regardless of credit and
@@ -170,10 +172,11 @@ impl FlowControl {
         self.windows.all.keys().copied().filter(|origin| log.seen().traffic(*origin).is_some())
     }
 
-    /// Whether any messages wait to be sent to a neighbor that is not skipped.
-    pub(crate) fn has_unsent(&self) -> bool {
-        let mut links = self.links.values().filter(|link| !link.meter.is_skipped);
-        links.any(|link| link.cursors.values().any(|cursor| !cursor.unsent.is_empty()))
+    /// How many messages wait to be sent to the neighbors that are not skipped.
+    pub(crate) fn unsent(&self) -> u64 {
+        let links = self.links.values().filter(|link| !link.meter.is_skipped);
+        let cursors = links.flat_map(|link| link.cursors.values());
+        cursors.map(|cursor| cursor.unsent.count()).fold(0, u64::saturating_add)
     }
 
     /// Removes the requested history from all queues.
@@ -240,15 +243,15 @@ impl Handover<'_> {
         self.flow.links.values().filter(|link| self.links.is_staying(link.node))
     }
 
-    /// Whether this node waits for acknowledgments of an origin's messages.
-    fn is_pending(&self, origin: Instance) -> bool {
+    /// For how many acknowledgments of an origin's messages this node waits.
+    fn pending(&self, origin: Instance) -> u64 {
         let last = self.last_to_hand_over(origin).min(self.log.received(origin));
+        let has_pins = origin == self.me
+            && self.flow.windows.all.get(&self.me).is_some_and(|flow| flow.pins.weight() > 0);
         // A new link may lack messages that were released before it was added.
-        let is_behind =
-            |link: &Link| !link.meter.is_skipped && link.acknowledged(self.routes, origin) < last;
-        self.flow.links.values().any(is_behind)
-            || origin == self.me
-                && self.flow.windows.all.get(&self.me).is_some_and(|flow| flow.pins.weight() > 0)
+        let links = self.flow.links.values().filter(|link| !link.meter.is_skipped);
+        let missing = links.map(|link| last.saturating_sub(link.acknowledged(self.routes, origin)));
+        missing.fold(has_pins.into(), u64::saturating_add)
     }
 
     /// The number up to which this node must hand an origin's messages over.

@@ -23,7 +23,7 @@ fn requested() -> (Net, Vec<MessageId>) {
     net.connect(HOLDER, JOINER);
     let has_request = (0..1_000).any(|_| {
         net.advance(ms(1));
-        net.peers[HOLDER].engine().flow.has_unsent()
+        net.peers[HOLDER].engine().flow.unsent() > 0
     });
     assert!(has_request);
     net.filter = Box::new(|from, _, _| from != JOINER);

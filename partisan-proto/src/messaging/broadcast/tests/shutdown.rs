@@ -23,7 +23,7 @@ fn begin_shutdown(net: &mut Net, node: usize) {
 }
 
 fn has_unsent(net: &Net, node: usize) -> bool {
-    net.peers[node].broadcasts.has_unsent(net.instance(node), &net.nodes[node].routes)
+    net.peers[node].broadcasts.unsent(net.instance(node), &net.nodes[node].routes) > 0
 }
 
 #[test]

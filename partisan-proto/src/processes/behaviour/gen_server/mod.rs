@@ -124,7 +124,7 @@ pub trait GenServer: Protocol + fmt::Debug + Send + Sized {
     }
 
     /// Called before the server exits (`terminate/2`): after [`Next::Stop`] or a panic, on a stop
-    /// request, or when its parent exits while it traps exits. It is not called after a kill or an
+    /// request, when its node shuts down, or when its parent exits while it traps exits. It is not called after a kill or an
     /// untrapped exit signal.
     fn terminate(&mut self, reason: &ExitReason, cx: &mut ActorContext<'_>) {
         _ = (reason, cx);

@@ -9,6 +9,7 @@ use crate::interface::Signal;
 use crate::processes::behaviour::{Protocol, Report};
 use crate::processes::call::CallClass;
 use crate::processes::envelope::{self, RequestKind};
+use crate::processes::process::stopping::{is_immediate_stop, is_queued_stop};
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{Duration, Failure};
 
@@ -76,6 +77,8 @@ impl<E: Engine> Behaviour<E> {
         self.revoked.trim(&mut self.held, Input::as_signal);
         if !matches!(input, Input::Signal(_)) {
             self.statistics.held -= 1;
+            self.holds_queued_stop =
+                self.holds_queued_stop && !is_queued_stop(&input, cx.me().node);
         }
         self.held_bytes -= bytes_of(&input);
         self.held_requests -= u32::from(matches!(input, Input::Request { .. }));
@@ -133,6 +136,14 @@ impl<E: Engine> Behaviour<E> {
     pub(super) fn hold(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         let is_full = self.is_buffer_full() && !self.can_hold_like_mailbox(cx, &input);
         match &input {
+            _ if is_immediate_stop(&input, cx.me().node) => {
+                self.holds_parent_exit = true;
+                return self.held.push_front(input);
+            }
+            _ if is_queued_stop(&input, cx.me().node) => {
+                self.statistics.held += 1;
+                self.holds_queued_stop = true;
+            }
             Input::Request { reply_to, .. } if is_full => {
                 return cx.refuse_request(*reply_to, Failure::Overloaded);
             }

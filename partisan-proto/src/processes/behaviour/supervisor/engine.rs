@@ -271,16 +271,17 @@ impl SupervisorEngine {
         for key in keys {
             let Some(child) = self.children.get(*key) else { continue };
             let Some(process) = child.process else { continue };
-            // Children that stop concurrently cannot take each other's time.
-            if keys.len() == 1 && cx.is_node_stopping() {
-                cx.report(Report::ChildStopping { child: child.spec.id.clone(), process });
-            }
-
-            let (reason, timeout) = match child.spec.shutdown {
+            let (reason, mut timeout) = match child.spec.shutdown {
                 Shutdown::Kill => (ExitReason::Kill, None),
                 Shutdown::After(timeout) => (ExitReason::Shutdown, Some(timeout)),
                 Shutdown::Infinity => (ExitReason::Shutdown, None),
             };
+            // The node's shutdown times its own processes.
+            if cx.is_node_stopping() && process.node == cx.me().node {
+                timeout = None;
+                let timeout = child.spec.explicit_timeout();
+                cx.report(Report::ChildStopping { child: child.spec.id.clone(), process, timeout });
+            }
             cx.exit(process, reason);
             let timer = timeout.map(|timeout| cx.send_after(timeout, cx.me(), envelope::timer()));
             timers.extend(timer.map(|timer| (timer, process)));

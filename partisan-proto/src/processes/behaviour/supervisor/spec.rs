@@ -47,8 +47,8 @@ pub enum Restart {
 pub enum Shutdown {
     /// Kill the child immediately (`brutal_kill`).
     Kill,
-    /// Send the child a shutdown signal, and kill it after this timeout. The
-    /// [shutdown of its node](crate::driver::host::Stop) can extend that.
+    /// Send the child a shutdown signal, and kill it after this timeout. At the
+    /// [shutdown of its node](crate::driver::stop::Stop), neither the default timeout nor that of a supervisor kills.
     After(Duration),
     /// Send the child a shutdown signal, and wait indefinitely.
     Infinity,
@@ -133,6 +133,8 @@ pub struct ChildSpec {
     pub(super) trap_exit: bool,
     pub(super) restart: Restart,
     pub(super) shutdown: Shutdown,
+    /// Whether the application has set `shutdown`.
+    pub(super) has_explicit_shutdown: bool,
     pub(super) kind: ChildKind,
     pub(super) significant: bool,
     pub(super) lost: Lost,
@@ -192,6 +194,7 @@ impl ChildSpec {
             trap_exit: false,
             restart: Restart::default(),
             shutdown: Shutdown::After(Duration::from_secs(5)),
+            has_explicit_shutdown: false,
             kind: ChildKind::default(),
             significant: false,
             lost: Lost::default(),
@@ -239,7 +242,18 @@ impl ChildSpec {
     #[must_use]
     pub const fn shutdown(mut self, shutdown: Shutdown) -> Self {
         self.shutdown = shutdown;
+        self.has_explicit_shutdown = true;
         self
+    }
+
+    /// The timeout that holds when the node shuts down: the one that the application has set for a worker.
+    pub(super) const fn explicit_timeout(&self) -> Option<Duration> {
+        match self.shutdown {
+            _ if !self.has_explicit_shutdown || matches!(self.kind, ChildKind::Supervisor) => None,
+            Shutdown::Kill => None,
+            Shutdown::After(timeout) => Some(timeout),
+            Shutdown::Infinity => Some(Duration::MAX),
+        }
     }
 
     /// Marks the child as a supervisor. It traps exits and gets unlimited time to shut down.

@@ -1,8 +1,6 @@
 //! Links and exit signals follow Erlang's rules.
 
 use super::*;
-use crate::processes::host::{Directory, PROCESS_GRACE, Stop};
-use crate::types::{Incarnation, Instant};
 
 fn link(net: &mut Net, index: usize, other: ProcessId) {
     act(net, index, 1, ProcessAct::Link(other));
@@ -260,7 +258,7 @@ fn a_linked_spawn_fails_if_its_parent_has_exited_abnormally() {
 }
 
 #[test]
-fn only_a_shutdown_spares_the_supervised_parent_of_a_linked_process() {
+fn during_a_shutdown_a_link_passes_only_a_crash_on() {
     use ExitReason::{Killed, Shutdown};
     // Whether the node stops, which processes trap exits, the exit, and whether the parent survives.
     for (is_stopping, trapping, reason, survives) in [
@@ -268,7 +266,7 @@ fn only_a_shutdown_spares_the_supervised_parent_of_a_linked_process() {
         (true, &[3], Killed, true),
         (true, &[3, 4], Shutdown, true),
         (true, &[3], why("crash"), false),
-        (true, &[], Shutdown, false),
+        (true, &[], Shutdown, true),
         (false, &[3], Shutdown, false),
     ] {
         let mut net = cluster(1);
@@ -278,9 +276,7 @@ fn only_a_shutdown_spares_the_supervised_parent_of_a_linked_process() {
             spawn(&mut net, 0, serial, SpawnOptions { link, trap_exit, ..SpawnOptions::default() });
         }
         if is_stopping {
-            let stop =
-                Stop::of_all(Instant::ZERO, PROCESS_GRACE, &Directory::<()>::new(Incarnation(1)));
-            net.nodes[0].as_mut().unwrap().on_processes_stopping(&stop);
+            net.nodes[0].as_mut().unwrap().on_processes_stopping();
         }
 
         end(&mut net, 0, 5, reason);

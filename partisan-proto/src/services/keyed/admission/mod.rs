@@ -125,7 +125,8 @@ impl Admission {
             router: options.router.clone(),
             throttles_threads: options.automatic_limits != Some(false),
             state: Mutex::new(State {
-                stops: Stops::new(options.grace, Arc::clone(&limits.writes)),
+                stops: Stops::new(options.grace, Arc::clone(&limits.writes))
+                    .with_shutdown_time(options.shutdown_time()),
                 slice: TimeSlice::default(),
                 last_ticket: 0,
                 poll_at: None,

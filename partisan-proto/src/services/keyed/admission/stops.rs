@@ -47,6 +47,8 @@ pub(super) struct Stops {
     pub(super) stated: Option<StatedLimit>,
     writes: Arc<Mutex<Writes>>,
     grace: Duration,
+    /// The time that all stops of a shutdown share.
+    shutdown_time: Duration,
     /// The unfinished stops, by their sequence numbers.
     in_flight: OrderedMap<u64, Stop>,
     /// These sequence numbers, by ticket number.
@@ -111,6 +113,7 @@ impl Stops {
             stated: None,
             writes,
             grace,
+            shutdown_time: grace,
             in_flight: OrderedMap::new(),
             numbers: OrderedMap::new(),
             next_number: 0,
@@ -118,6 +121,10 @@ impl Stops {
             estimate: Estimate::new(Instant::ZERO),
             shutdown: None,
         }
+    }
+
+    pub(super) fn with_shutdown_time(self, shutdown_time: Duration) -> Self {
+        Self { shutdown_time, ..self }
     }
 
     pub(super) const fn in_flight(&self) -> usize {
@@ -223,14 +230,16 @@ impl Stops {
             // Admitting more would not help a stop that only waits for the others in the window.
             let age = now.since(oldest.began);
             let is_slow_itself = oldest.has_min_window || age > 2 * self.estimate.target();
-            is_slow_itself && age > self.grace / WRITES_PER_GRACE && self.is_behind(now)
+            is_slow_itself
+                && age > self.grace / WRITES_PER_GRACE
+                && self.is_behind_for(now, self.grace)
         });
 
-        let time_left = (shutdown.began + self.grace).since(now);
+        let time_left = (shutdown.began + self.shutdown_time).since(now);
         let is_last_chance = time_left < shutdown.max_latency * 5 / 4 + 2 * POLL_INTERVAL;
         // A grace period that follows the manual's estimate has room for all writes in its second half,
-        // whatever the window did. The default may be far too short, and pacing then saves more.
-        let is_overdue = self.grace > STOP_TIMEOUT && time_left < self.grace / 2;
+        // whatever the window did. A short one may be far too short, and pacing then saves more.
+        let is_overdue = self.shutdown_time > STOP_TIMEOUT && time_left < self.shutdown_time / 2;
 
         if is_too_slow || is_last_chance || is_overdue {
             self.estimate.window = usize::MAX;
@@ -238,8 +247,13 @@ impl Stops {
     }
 
     fn is_behind(&self, now: Instant) -> bool {
+        self.is_behind_for(now, self.shutdown_time)
+    }
+
+    /// Whether the stops of a shutdown would take more than half of this time.
+    fn is_behind_for(&self, now: Instant, span: Duration) -> bool {
         self.shutdown.as_ref().is_some_and(|shutdown| {
-            let due = 2.0 * now.since(shutdown.began).div_duration_f64(self.grace);
+            let due = 2.0 * now.since(shutdown.began).div_duration_f64(span);
             (shutdown.stopped as f64) < due * shutdown.servers as f64
         })
     }

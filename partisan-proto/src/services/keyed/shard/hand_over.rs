@@ -5,13 +5,14 @@
 //!
 //! 1. For a move, the shard first *evicts* the servers that are not in use. It still serves, and
 //!    starts an evicted key again if that is called.
-//! 2. At its turn it waits for a moment without work: see [`Move`]. A shutdown skips this.
+//! 2. At its turn it waits for a moment without work: see [`Move`].
 //! 3. It *drains*: it refuses all but nested requests, and stops the remaining servers.
+//! 4. If that outlasts the default grace period, it serves its other keys again until those servers have ended.
 
 use alloc::vec::Vec;
 
 use super::stops::Purpose;
-use super::{MIN_POLL_INTERVAL, Phase, Queued, SLOW_POLL_INTERVAL, Shard, Task};
+use super::{ABORT_TIMEOUT, MIN_POLL_INTERVAL, Phase, Queued, SLOW_POLL_INTERVAL, Shard, Task};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Report;
 use crate::services::keyed::activity::Gate;
@@ -71,23 +72,53 @@ impl Shard {
         }
 
         let options = &self.kind.options;
-        self.shutdown_deadline = Some(cx.now() + options.grace);
+        self.shutdown_deadline = Some(cx.now() + options.shutdown_time());
         let serving_time = options.serving_time();
+        // The deadline replaces the limits of the servers that are late already.
+        for serial in self.servers_where(|slot| slot.state == State::Late) {
+            self.set_server_timer(serial, cx.now() + serving_time + STOP_TIMEOUT);
+        }
         if self.phase != Phase::Serving || serving_time.is_zero() {
             return self.drain(cx);
         }
 
         self.agenda.add(cx.now() + serving_time, Task::Drain);
-        self.moving = None;
+        self.moving.get_or_insert_with(|| Move::new(cx.now(), None));
+        self.continue_hand_over(cx);
+    }
+
+    /// Lets a draining shard serve again, so that a slow server holds up only its own key. It does so only once, or
+    /// steady calls to servers that are all slow would keep it from ever moving.
+    pub(super) fn reopen(&mut self, cx: &mut ActorContext<'_>) {
+        let now = cx.now();
+        let has_time = self.shutdown_deadline.is_none_or(|deadline| now + STOP_TIMEOUT < deadline);
+        let Some(moving) = self.moving.as_mut().filter(|it| it.reopened_at.is_none()) else {
+            return;
+        };
+        if self.phase != Phase::Draining || self.servers.is_empty() || !has_time {
+            return;
+        }
+
+        moving.reopened_at = Some(now);
+        self.phase = Phase::Serving;
+        self.servers.values_mut().for_each(|slot| slot.started_during_drain = false);
+        self.set_gates(cx, Gate::Open, None);
         self.continue_hand_over(cx);
     }
 
     /// Takes the next step toward the drain, if the shard has its turn.
     pub(super) fn continue_hand_over(&mut self, cx: &mut ActorContext<'_>) {
-        if self.phase != Phase::Serving
-            || (self.moving.is_none() && self.shutdown_deadline.is_none())
-        {
+        if self.phase != Phase::Serving || self.moving.is_none() {
             return;
+        }
+        let reopened_at = self.moving.as_ref().and_then(|moving| moving.reopened_at);
+        let is_slow = |slot: &Slot| {
+            let is_stopping = slot.state != State::Running || slot.ticket.is_some();
+            slot.state == State::Late || is_stopping && Some(slot.started_at) < reopened_at
+        };
+        if self.servers.values().any(is_slow) {
+            self.set_gates(cx, Gate::Open, None);
+            return self.keep_serving(cx);
         }
 
         // A shard that gave up its turn for a slow handler rejoins at the front of the queue. Otherwise it could
@@ -101,7 +132,14 @@ impl Shard {
         }
 
         let now = cx.now();
-        let plan = self.moving.as_mut().and_then(|moving| moving.plan(now, &self.servers));
+        // A shutdown is in a hurry, so it accepts that a server on another thread may be beginning a request.
+        let must_plan = self.shutdown_deadline.is_none()
+            || self.servers.values().any(|it| it.activity.busy_since().is_some());
+        let plan = self
+            .moving
+            .as_mut()
+            .filter(|_| must_plan)
+            .and_then(|moving| moving.plan(now, &self.servers));
         let Some(Plan { gate, sole_blocker, to_stop }) = plan else { return self.drain(cx) };
         for serial in to_stop {
             if let Some(slot) = self.servers.get(&serial)
@@ -113,12 +151,30 @@ impl Shard {
         }
         self.set_gates(cx, gate, sole_blocker);
 
-        if gate == Gate::Open {
-            // A slow handler blocks this shard's move. Yield the turn, so that others can move.
-            self.queued.cancel(&mut self.turn);
+        match gate {
+            Gate::Open => self.keep_serving(cx),
+            _ => self
+                .agenda
+                .reschedule(&mut self.move_due, now + MIN_POLL_INTERVAL, || Task::CheckMove),
         }
-        let delay = if gate == Gate::Open { SLOW_POLL_INTERVAL } else { MIN_POLL_INTERVAL };
-        self.agenda.reschedule(&mut self.move_due, now + delay, || Task::CheckMove);
+    }
+
+    /// Yields the turn while a slow server blocks this shard's move, so that others can move. In a shutdown, the
+    /// servers without work do not wait for it.
+    fn keep_serving(&mut self, cx: &mut ActorContext<'_>) {
+        self.queued.cancel(&mut self.turn);
+        if self.shutdown_deadline.is_some() {
+            let is_idle = |slot: &Slot| {
+                slot.state == State::Running
+                    && slot.ticket.is_none()
+                    && slot.activity.busy_since().is_none()
+            };
+            for serial in self.servers_where(is_idle) {
+                self.request_stop(cx, serial, Purpose::Evict);
+            }
+        }
+        self.agenda
+            .reschedule(&mut self.move_due, cx.now() + SLOW_POLL_INTERVAL, || Task::CheckMove);
     }
 
     /// Sets which requests the running servers accept. `sole_blocker` accepts at most nested requests.
@@ -143,6 +199,10 @@ impl Shard {
 
     /// Stops all servers. The lease is held until the last has ended.
     pub(super) fn drain(&mut self, cx: &mut ActorContext<'_>) {
+        if self.moving.is_some() && !self.kind.options.has_explicit_grace {
+            // After the kill of a server that has not begun its final write by then.
+            self.agenda.add(cx.now() + STOP_TIMEOUT + ABORT_TIMEOUT * 2, Task::Reopen);
+        }
         self.phase = Phase::Draining;
         let refusal = Err(KeyedError::NotRunning);
         self.waiters.answer(cx, &refusal);
@@ -190,8 +250,7 @@ impl Shard {
             // Nothing moves if the shard never served, or if there is no other host.
             _ if self.permit.is_none() || self.kind.counts.is_alone() => return,
             (Some(moving), _) => now.since(moving.began),
-            // The shutdown began one grace period before its deadline.
-            (None, Some(deadline)) => (now + self.kind.options.grace).since(deadline),
+            (None, Some(deadline)) => (now + self.kind.options.shutdown_time()).since(deadline),
             (None, None) => return,
         };
         self.kind.counts.note_move();

@@ -104,7 +104,17 @@ impl Shard {
                 // An extension shrinks as the other stops end, so check it again.
                 self.set_server_timer(serial, grace_end.min(now + options.grace));
             }
-            State::Stopping => {
+            State::Stopping
+                if can_wait
+                    && !options.has_explicit_grace
+                    && (slot.activity.is_terminating() || self.shutdown_deadline.is_some()) =>
+            {
+                slot.state = State::Late;
+                slot.finish_job(cx);
+                let kill_at = now + (options.write_limit() - options.grace);
+                self.set_server_timer(serial, kill_at);
+            }
+            State::Stopping | State::Late => {
                 slot.state = State::Aborted;
                 slot.activity.abort();
                 cx.send(&server.into(), STOP.write(&()));
@@ -184,15 +194,20 @@ impl Shard {
     ) {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         let now = cx.now();
+        // A shutdown saves the state from before it at once, in case the program is killed.
+        let is_older = self
+            .shutdown_deadline
+            .is_some_and(|it| slot.started_at + self.kind.options.shutdown_time() <= it);
+        let min_pause = if is_older { Duration::ZERO } else { MIN_PAUSE };
         match purpose {
             Purpose::Drain => self.stop(cx, serial, self.cause_of_drain()),
             Purpose::Idle if slot.is_unused_for(now, self.kind.options.idle) => {
                 self.stop(cx, serial, StopCause::Idle);
             }
             // A server that was called just now would only be started here again.
-            Purpose::Evict if self.moving.is_some() && slot.is_unused_for(now, MIN_PAUSE) => {
+            Purpose::Evict if self.moving.is_some() && slot.is_unused_for(now, min_pause) => {
                 slot.is_evicted = true;
-                self.stop(cx, serial, StopCause::Move);
+                self.stop(cx, serial, self.cause_of_drain());
             }
             Purpose::Idle | Purpose::Evict => {
                 self.queued.cancel(&mut slot.ticket);

@@ -308,7 +308,7 @@ fn a_shard_stores_a_bounded_number_of_lookups_and_failures() {
 
 #[test]
 fn a_shard_keeps_its_lease_until_its_servers_have_exited() {
-    let mut solo = serving(options());
+    let mut solo = serving(options().grace(STOP_TIMEOUT));
     locate(&mut solo, "a");
     on_started(&mut solo, 2);
 

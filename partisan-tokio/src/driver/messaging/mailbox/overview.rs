@@ -45,13 +45,22 @@ impl MailboxQueue {
     }
 
     #[inline]
-    pub(super) fn set_prefetched(&self, entries: usize) {
+    pub(crate) fn set_prefetched(&self, entries: usize) {
         self.prefetched.store(entries, Relaxed);
     }
 
     #[inline]
     pub(crate) fn set_backlog(&self, inputs: usize) {
         self.backlog.store(inputs, Relaxed);
+    }
+
+    /// How many entries the receiver has yet to take, and whether it waits for more.
+    pub(crate) fn unreceived(&self) -> (usize, bool) {
+        let queued = self.len();
+        (
+            queued + self.prefetched.load(Relaxed) + self.prefetched_in_runs.load(Relaxed),
+            self.is_idle(),
+        )
     }
 
     /// Gives the process a label, unless it has one.

@@ -31,7 +31,7 @@ impl MailboxQueue {
     /// Whether the receiver has handled all its inputs. An empty queue does not prove that, because
     /// the receiver takes all entries at once. A registered waker does, unless the receiver is at
     /// capacity and waits for a signal.
-    fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         let state = self.state.lock();
         state.receiver.is_some() && !state.waits_for_signal && !state.admission.is_closed()
     }

@@ -226,7 +226,7 @@ async fn a_handler_that_sends_and_yields_lets_other_tasks_run() {
     }
 }
 
-/// Each backlog takes three times as long as `process_grace`.
+/// Each backlog takes longer than a whole shutdown.
 #[tokio::test(start_paused = true)]
 async fn a_server_whose_handlers_yield_terminates_despite_a_long_backlog() {
     for (first, job) in [
@@ -237,13 +237,14 @@ async fn a_server_whose_handlers_yield_terminates_despite_a_long_backlog() {
         let node = start_with_default_grace().await;
         let (worker, shared) = start_worker(&node).await;
         worker.cast(&first).await;
-        for _ in 0..15_000 {
+        for _ in 0..30_000 {
             worker.cast(&job).await;
         }
         pass(Duration::from_secs(2)).await;
         let began = Instant::now();
         node.shutdown().await;
-        assert!(began.elapsed() < DriverConfig::default().process_grace);
+        assert!(began.elapsed() < Duration::from_secs(18), "{:?}", began.elapsed());
+        assert!(node.shutdown_report().unwrap().skipped_messages > 0);
         assert!(shared.has_terminated.load(Ordering::Relaxed), "{first:?}, then {job:?}");
     }
 }

@@ -328,7 +328,6 @@ frozen! {
         enum Due { Head Signal Report End }
         enum Intake { All Urgent Nothing }
         struct Step<'_> { now serials effects mailboxes catch }
-        enum StopStep { Ask Kill Goodbye }
     }
     partisan_proto::processes::keyed {
         struct KeyedCall<()> { key timeout call }

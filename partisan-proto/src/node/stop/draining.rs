@@ -1,0 +1,103 @@
+//! Waits for the running handlers and the queued casts, while all processes still run.
+//!
+//! A handler may cast to the next server, so the wait has several *passes*. Each waits for the servers that were
+//! busy when it began, but only while their backlogs shrink. So an endless sender holds nobody up.
+
+use alloc::vec::Vec;
+
+use crate::processes::host::{Activity, ProcessKind};
+use crate::types::ordered::OrderedSet;
+use crate::types::{Duration, Instant, Serial};
+
+/// Bounds the wait for casts that go around in a cycle.
+const MAX_PASSES: u8 = 4;
+
+#[derive(Debug)]
+pub(super) struct Draining {
+    /// How long a process may make no progress.
+    timeout: Duration,
+    passes: u8,
+    awaited: Vec<Awaited>,
+    /// Whether work has finished in this pass, which may have caused new work.
+    has_finished_work: bool,
+    stalled: OrderedSet<Serial>,
+}
+
+#[derive(Debug)]
+struct Awaited {
+    process: Serial,
+    at_start: Activity,
+    /// Its shortest backlog so far, and when that was first seen.
+    shortest: (u32, Instant),
+}
+
+impl Draining {
+    pub(super) const fn new(timeout: Duration) -> Self {
+        let stalled = OrderedSet::new();
+        Self { timeout, passes: 0, awaited: Vec::new(), has_finished_work: true, stalled }
+    }
+
+    /// Returns whether the shutdown must keep waiting. Functions may cast too, so a pass waits for them.
+    pub(super) fn poll(
+        &mut self,
+        now: Instant,
+        has_functions: bool,
+        processes: impl Iterator<Item = Serial> + Clone,
+        activity: impl Fn(Serial) -> Option<Activity>,
+    ) -> bool {
+        self.has_finished_work |= has_functions;
+        self.check_awaited(now, &activity);
+        if self.awaited.is_empty()
+            && (!has_functions || self.passes == 0)
+            && self.passes < MAX_PASSES
+            && core::mem::replace(&mut self.has_finished_work, has_functions)
+        {
+            // On threads, a cast can move to a server that the search has already passed.
+            for _ in 0..2 {
+                if self.awaited.is_empty() {
+                    let all = processes.clone().filter_map(|it| Some((it, activity(it)?)));
+                    self.begin_pass(now, all);
+                }
+            }
+            self.passes += 1;
+        }
+        has_functions || !self.awaited.is_empty()
+    }
+
+    fn begin_pass(&mut self, now: Instant, processes: impl Iterator<Item = (Serial, Activity)>) {
+        for (process, mut at_start) in processes {
+            // Later calls and timers are new work, which the shutdown does not wait for.
+            at_start.handler = at_start.handler.filter(|_| self.passes == 0);
+            let has_casts = at_start.kind == ProcessKind::Server && at_start.workload.casts > 0;
+            if (has_casts || at_start.handler.is_some()) && !self.stalled.contains(&process) {
+                let shortest = (at_start.workload.backlog(), now);
+                self.awaited.push(Awaited { process, at_start, shortest });
+            }
+        }
+    }
+
+    fn check_awaited(&mut self, now: Instant, activity: impl Fn(Serial) -> Option<Activity>) {
+        self.awaited.retain_mut(|Awaited { process, at_start, shortest }| {
+            let Activity { handler, workload, .. } = activity(*process).unwrap_or_default();
+            if workload.backlog() < shortest.0 {
+                *shortest = (workload.backlog(), now);
+            }
+
+            let before = at_start.workload;
+            let handled = workload.handled.wrapping_sub(before.handled);
+            let shrunk = before.backlog().saturating_sub(workload.backlog());
+            let is_draining = before.casts > 0
+                && workload.casts > 0
+                && handled < before.backlog()
+                && shrunk >= handled.div_ceil(2);
+            if !is_draining && (handler.is_none() || handler != at_start.handler) {
+                self.has_finished_work |= shrunk > 0 || before.casts == 0;
+                return false;
+            }
+
+            let is_stalled = now.since(shortest.1) >= self.timeout;
+            self.stalled.extend(is_stalled.then_some(*process));
+            !is_stalled
+        });
+    }
+}
