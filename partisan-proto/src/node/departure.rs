@@ -23,7 +23,7 @@ use super::Node;
 use super::parts::Parts;
 use crate::interface::declaration::Declaration;
 use crate::interface::{Action, Answer, Command, Context, ReachNews, Signal, Timer};
-use crate::processes::host::Notice;
+use crate::processes::host::{Handover, Notice};
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, ExitReason, Instant, ProcessId, Serial, Ticket, TimerId};
 use crate::wire::StableHasher;
@@ -51,6 +51,8 @@ pub(super) struct Departure {
     is_final: bool,
     /// Whether a router has a grace period that the application has set.
     has_explicit_grace: bool,
+    /// The shards that need the node's other processes.
+    serving: OrderedSet<Serial>,
     /// [`Command::Leave`] and the commands that must follow it.
     commands: Vec<(Ticket, Command)>,
     /// The topic server, while it has publications that must be sent first.
@@ -72,6 +74,13 @@ impl Node {
         matches!(phase, Some(Phase::Shards { .. }))
     }
 
+    /// Whether a shard that is being handed over still needs the node's other processes.
+    pub(crate) fn has_serving_shards(&self) -> bool {
+        self.optional.get().is_some_and(|it| {
+            it.departure.serving.iter().any(|shard| it.processes.is_alive(*shard))
+        })
+    }
+
     /// Whether the application has set how long some keyed servers may take in a handover.
     pub(crate) fn has_explicit_handover(&self) -> bool {
         self.optional.get().is_some_and(|parts| parts.departure.has_explicit_grace)
@@ -80,11 +89,19 @@ impl Node {
 
 impl Departure {
     pub(super) fn fingerprint(&self, hasher: &mut StableHasher) {
-        let Self { phase, unconfirmed, asked, is_final, has_explicit_grace, commands, publisher } =
-            self;
+        let Self {
+            phase,
+            unconfirmed,
+            asked,
+            is_final,
+            has_explicit_grace,
+            serving,
+            commands,
+            publisher,
+        } = self;
         publisher.iter().for_each(|server| server.hash(hasher));
         if phase.is_some() || *is_final {
-            (phase, unconfirmed, asked, is_final, has_explicit_grace).hash(hasher);
+            (phase, unconfirmed, asked, is_final, has_explicit_grace, serving).hash(hasher);
             commands.iter().for_each(|(ticket, _)| ticket.hash(hasher));
         }
     }
@@ -144,17 +161,14 @@ impl Parts<'_> {
         }
     }
 
-    pub(super) fn on_confirmation(
-        &mut self,
-        cx: &mut Context<'_>,
-        timer: TimerId,
-        is_complete: bool,
-    ) {
+    pub(super) fn on_confirmation(&mut self, cx: &mut Context<'_>, timer: TimerId, news: Handover) {
         self.fire_at_once(cx, timer, Bytes::new());
         let departure = &mut self.optional.get_or_create(cx).departure;
-        match is_complete {
-            true => _ = departure.unconfirmed.remove(&timer.owner),
-            false => departure.has_explicit_grace = true,
+        match news {
+            Handover::Confirmed => _ = departure.unconfirmed.remove(&timer.owner),
+            Handover::ExplicitGrace => departure.has_explicit_grace = true,
+            Handover::Serving(true) => _ = departure.serving.insert(timer.owner),
+            Handover::Serving(false) => _ = departure.serving.remove(&timer.owner),
         }
         self.continue_departure(cx);
     }

@@ -16,7 +16,7 @@ use crate::messaging::delivery::probed_lane;
 use crate::messaging::fast_path::SendPath;
 use crate::processes::DelayedMessage;
 use crate::processes::call::CallRoute;
-use crate::processes::host::{Notice, Sender, is_death_report};
+use crate::processes::host::{Handover, Notice, Sender, is_death_report};
 use crate::types::log;
 use crate::types::{
     ChannelId, CommandError, ConnectionId, ExitReason, Instance, NodeId, RequestId, Serial, Ticket,
@@ -610,7 +610,11 @@ impl Parts<'_> {
             ProcessAct::SendAfter { number, ref target, ref payload, .. }
                 if Notice::is_confirmation(target, cx.me.instance.node) =>
             {
-                self.on_confirmation(cx, TimerId { owner: process, number }, payload.is_empty());
+                self.on_confirmation(
+                    cx,
+                    TimerId { owner: process, number },
+                    Handover::read(payload),
+                );
             }
             ProcessAct::SendAfter { number, ref target, ref payload, .. }
                 if Notice::is_unsent_report(target, cx.me.instance.node) =>

@@ -80,7 +80,7 @@ pub struct DriverConfig {
     #[serde(with = "duration_text")]
     pub answer_deadline: Duration,
     /// How long a process may make no progress at a shutdown before the others go on without it. Default 5 s. With
-    /// any other value, the remaining processes are killed after twice that time.
+    /// a shorter one, the remaining processes are killed after twice that time.
     #[serde(with = "duration_text")]
     pub process_grace: Duration,
     /// The maximum number of concurrent calls to registered functions: 1 to 1,048,576. Further

@@ -77,8 +77,7 @@ impl ProcessHost {
         actor: Box<dyn Actor>,
         options: SpawnOptions,
     ) {
-        // A shard that is still moving keeps serving.
-        if self.status.is_stopping() && caught(|| actor.is_keyed_server()) != Some(true) {
+        if self.status.is_stopping() {
             // The actor's destructor is application code, and may panic.
             caught(|| drop(actor));
             return self.refuse(process, spawner, CommandError::Stopping);

@@ -55,7 +55,9 @@ impl ProcessHost {
         } else {
             self.status.on_stop();
         }
-        self.stop = Some(Box::new(Stop::new(now, limits.into())));
+        let stop = Stop::new(now, limits.into());
+        self.status.set_handover_limits(stop.handover_limits());
+        self.stop = Some(Box::new(stop));
     }
 
     /// Like [`ProcessHost::stop`], but the node also leaves its cluster once its processes have
@@ -95,11 +97,13 @@ impl ProcessHost {
         let entry = self.processes.get(&process)?;
         let kind = entry.runner.kind();
         let mut workload = entry.runner.workload();
+        let mut is_full = false;
         if kind == ProcessKind::Server {
             let mailbox = self.mailboxes.get(Key::Process(process))?;
             workload.casts += mailbox.admission.load().messages as u32;
+            is_full = !mailbox.admission.has_room();
         }
-        Some(Activity { kind, handler: entry.runner.running_handler(), workload })
+        Some(Activity { kind, handler: entry.runner.running_handler(), workload, is_full })
     }
 
     /// Offers an act to the shutdown in progress. Returns whether that has taken it over.

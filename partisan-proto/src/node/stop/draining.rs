@@ -1,7 +1,8 @@
 //! Waits for the running handlers and the queued casts, while all processes still run.
 //!
 //! A handler may cast to the next server, so the wait has several *passes*. Each waits for the servers that were
-//! busy when it began, but only while their backlogs shrink. So an endless sender holds nobody up.
+//! busy when it began, but only while their backlogs shrink. A full mailbox counts as growing, because its senders only
+//! wait. So an endless sender holds nobody up.
 
 use alloc::vec::Vec;
 
@@ -9,14 +10,18 @@ use crate::processes::host::{Activity, ProcessKind};
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant, Serial};
 
-/// Bounds the wait for casts that go around in a cycle.
-const MAX_PASSES: u8 = 4;
+/// How many passes may find neither a new server nor fewer casts. It bounds the wait for casts in a cycle.
+const MAX_REPEATS: u8 = 4;
 
 #[derive(Debug)]
 pub(super) struct Draining {
     /// How long a process may make no progress.
     timeout: Duration,
-    passes: u8,
+    has_begun: bool,
+    repeats: u8,
+    /// The servers that earlier passes have waited for, and the fewest casts with which one began.
+    seen: OrderedSet<Serial>,
+    fewest_casts: u64,
     awaited: Vec<Awaited>,
     /// Whether work has finished in this pass, which may have caused new work.
     has_finished_work: bool,
@@ -33,8 +38,16 @@ struct Awaited {
 
 impl Draining {
     pub(super) const fn new(timeout: Duration) -> Self {
-        let stalled = OrderedSet::new();
-        Self { timeout, passes: 0, awaited: Vec::new(), has_finished_work: true, stalled }
+        Self {
+            timeout,
+            has_begun: false,
+            repeats: 0,
+            seen: OrderedSet::new(),
+            fewest_casts: u64::MAX,
+            awaited: Vec::new(),
+            has_finished_work: true,
+            stalled: OrderedSet::new(),
+        }
     }
 
     /// Returns whether the shutdown must keep waiting. Functions may cast too, so a pass waits for them.
@@ -48,8 +61,8 @@ impl Draining {
         self.has_finished_work |= has_functions;
         self.check_awaited(now, &activity);
         if self.awaited.is_empty()
-            && (!has_functions || self.passes == 0)
-            && self.passes < MAX_PASSES
+            && (!has_functions || !self.has_begun)
+            && self.repeats < MAX_REPEATS
             && core::mem::replace(&mut self.has_finished_work, has_functions)
         {
             // On threads, a cast can move to a server that the search has already passed.
@@ -59,7 +72,7 @@ impl Draining {
                     self.begin_pass(now, all);
                 }
             }
-            self.passes += 1;
+            self.count_pass();
         }
         has_functions || !self.awaited.is_empty()
     }
@@ -67,7 +80,7 @@ impl Draining {
     fn begin_pass(&mut self, now: Instant, processes: impl Iterator<Item = (Serial, Activity)>) {
         for (process, mut at_start) in processes {
             // Later calls and timers are new work, which the shutdown does not wait for.
-            at_start.handler = at_start.handler.filter(|_| self.passes == 0);
+            at_start.handler = at_start.handler.filter(|_| !self.has_begun);
             let has_casts = at_start.kind == ProcessKind::Server && at_start.workload.casts > 0;
             if (has_casts || at_start.handler.is_some()) && !self.stalled.contains(&process) {
                 let shortest = (at_start.workload.backlog(), now);
@@ -76,9 +89,19 @@ impl Draining {
         }
     }
 
+    fn count_pass(&mut self) {
+        let seen = self.seen.len();
+        self.seen.extend(self.awaited.iter().map(|it| it.process));
+        let casts = self.awaited.iter().map(|it| u64::from(it.at_start.workload.casts)).sum();
+        self.repeats += u8::from(self.seen.len() == seen && casts >= self.fewest_casts);
+        self.fewest_casts = self.fewest_casts.min(casts);
+        self.has_begun = true;
+    }
+
     fn check_awaited(&mut self, now: Instant, activity: impl Fn(Serial) -> Option<Activity>) {
         self.awaited.retain_mut(|Awaited { process, at_start, shortest }| {
-            let Activity { handler, workload, .. } = activity(*process).unwrap_or_default();
+            let Activity { handler, workload, is_full, .. } =
+                activity(*process).unwrap_or_default();
             if workload.backlog() < shortest.0 {
                 *shortest = (workload.backlog(), now);
             }
@@ -87,11 +110,12 @@ impl Draining {
             let handled = workload.handled.wrapping_sub(before.handled);
             let shrunk = before.backlog().saturating_sub(workload.backlog());
             let is_draining = before.casts > 0
+                && !is_full
                 && workload.casts > 0
                 && handled < before.backlog()
                 && shrunk >= handled.div_ceil(2);
             if !is_draining && (handler.is_none() || handler != at_start.handler) {
-                self.has_finished_work |= shrunk > 0 || before.casts == 0;
+                self.has_finished_work |= shrunk > 0 && !is_full || before.casts == 0;
                 return false;
             }
 

@@ -19,7 +19,7 @@ pub use self::view::{StopView, Unsent};
 use crate::interface::{ProcessAct, Signal};
 use crate::processes::behaviour::Report;
 use crate::processes::host::{
-    HANDOVER_GRACE, PROCESS_GRACE, ProcessKind, QUEUED_STOP, Role, ShutdownReport,
+    HANDOVER_GRACE, HandoverLimits, PROCESS_GRACE, ProcessKind, QUEUED_STOP, Role, ShutdownReport,
 };
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, ExitReason, Instant, ProcessId, Serial, Target};
@@ -33,11 +33,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Each step ends when its work is done. One that makes no progress lets the next one begin, and kills nothing.
 /// The times are for the default [`StopLimits`].
 ///
-/// 1. **Keyed servers** move to other hosts. The next step begins once none has exited for 3 s, and after 12 s at
-///    the latest, unless the application has set their grace period.
-/// 2. **Handlers and queued casts** finish, while all processes still run. The node spawns only keyed servers from
-///    now on. It waits for a server while its backlog shrinks, and 2.5 s for a handler or a function. It follows a
-///    chain of casts for four passes.
+/// 1. **Keyed servers** move to other hosts. The next step begins once none has exited for 3 s and each shard has
+///    stopped serving 3 s ago, or has had no calls. It begins after 12 s at the latest, unless the application has set
+///    their grace period.
+/// 2. **Handlers and queued casts** finish, while all processes still run. The node spawns no more of them. It waits
+///    for a server while its backlog shrinks and its mailbox is not full, and 2.5 s for a handler or a function. It
+///    follows casts from server to server, until they have returned four times without becoming fewer.
 /// 3. **Processes** stop. A server handles its mailbox and runs `terminate`. Any other process gets an exit signal
 ///    if it traps exits. Otherwise an actor exits after its running handler, and a task is canceled. A supervisor
 ///    stops its children in reverse order, and a process from `spawn_link` stops after its parent. Nobody waits for
@@ -55,7 +56,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// | 22 s | All processes of the application. |
 /// | 25 s | The goodbye. |
 ///
-/// With another `process_grace`, processes are killed twice that time after step 1, and the earlier cuts begin in the middle.
+/// With a shorter `process_grace`, processes are killed twice that time after step 1, and the earlier cuts begin in the middle.
 #[derive(Debug)]
 #[doc(alias = "graceful shutdown")]
 pub struct Stop {
@@ -111,7 +112,7 @@ enum Due {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum StopStep {
-    /// Spawn only keyed servers from now on, and call [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
+    /// Spawn no more processes, and call [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
     Close,
     /// Add a message from this node to a mailbox, even if that is full.
     Deliver(Serial, Bytes),
@@ -142,7 +143,7 @@ impl<const N: usize> Shrinking<N> {
 
 #[doc(hidden)]
 impl Stop {
-    /// Begins a shutdown. The driver passes [`Command::HandOver`](crate::Command::HandOver) before the first poll.
+    /// Begins a shutdown. The driver then passes [`Command::HandOver`](crate::Command::HandOver), before the first poll.
     #[must_use]
     pub fn new(now: Instant, limits: StopLimits) -> Self {
         Self {
@@ -160,6 +161,12 @@ impl Stop {
             due: VecDeque::new(),
             report: ShutdownReport::default(),
         }
+    }
+
+    /// What the driver passes to [`HostStatus::set_handover_limits`](crate::driver::host::HostStatus) before the handover.
+    #[must_use]
+    pub fn handover_limits(&self) -> HandoverLimits {
+        self.schedule.handover_limits()
     }
 
     /// Records the exit of a process, with the casts that it has left unhandled. The processes that it leaves behind are asked to exit.
@@ -289,8 +296,8 @@ impl Stop {
         self.phase = match &mut self.phase {
             Phase::Keyed(servers) => {
                 let is_explicit = node.has_explicit_handover();
-                let is_slow = servers.stalled_for(now, [node.process_counts().processes])
-                    >= HANDOVER_GRACE
+                let stalled_for = servers.stalled_for(now, [node.process_counts().processes]);
+                let is_slow = stalled_for >= HANDOVER_GRACE && !node.has_serving_shards()
                     || now >= self.schedule.close_by();
                 if node.is_handing_over() && (is_explicit || !is_slow) {
                     return Advance::Wait;
@@ -302,7 +309,7 @@ impl Stop {
             }
             Phase::Closing => {
                 self.add_processes(view);
-                let timeout = grace.min(PROCESS_GRACE) / 2;
+                let timeout = self.schedule.grace().min(PROCESS_GRACE) / 2;
                 Phase::Handlers { draining: Draining::new(timeout), functions_until: now + timeout }
             }
 
@@ -417,10 +424,10 @@ impl Stop {
 
     /// Records the progress of all processes, and makes the cuts that are due.
     fn check_processes(&mut self, now: Instant, view: &impl StopView) {
-        let Schedule { kill_at, limits: StopLimits { process_grace: grace, .. }, .. } =
-            self.schedule;
         let schedule = &self.schedule;
-        let cuts = [schedule.first_cut(), schedule.second_cut(), schedule.third_cut(), kill_at];
+        let grace = schedule.grace();
+        let cuts =
+            [schedule.first_cut(), schedule.second_cut(), schedule.third_cut(), schedule.kill_at];
         let next_check = now + (grace.min(PROCESS_GRACE) / 20).max(Duration::from_millis(1));
         self.check_at = cuts.into_iter().filter(|at| *at > now).fold(next_check, Instant::min);
         if matches!(self.phase, Phase::Services { .. }) {
@@ -438,9 +445,7 @@ impl Stop {
             // Children first, so that no exit of a supervisor hides their kills.
             return self.due.extend(self.running.keys().rev().copied().map(Due::Kill));
         }
-        for (process, is_terminating) in
-            self.turns.stuck(now, grace.min(kill_at.since(self.schedule.closed_at)))
-        {
+        for (process, is_terminating) in self.turns.stuck(now, grace) {
             // Those that are more likely to have something to save go later, since the others may have blocked them.
             let is_due = match (view.node().shutdown_signal(process).is_some(), is_terminating) {
                 (false, false) => is_first,
@@ -495,7 +500,7 @@ impl Stop {
                 is_server().then_some(StopStep::Signal(process, signal))
             }
             Due::CheckTurn(_) => {
-                let wait = (self.schedule.limits.process_grace, self.is_past_first_cut);
+                let wait = (self.schedule.grace(), self.is_past_first_cut);
                 let turn = self.turns.end_if_stalled(now, process, wait, view)?;
                 self.due.extend(paired(&self.helpers, process).map(Due::Ask));
                 // The supervisor goes on as if the child had exited. The node keeps waiting for it.

@@ -1,7 +1,7 @@
 //! The one deadline of a shutdown, and the cuts before it.
 
 use crate::connections::FLUSH_DEADLINE;
-use crate::processes::host::{HANDOVER_GRACE, PROCESS_GRACE};
+use crate::processes::host::{HANDOVER_GRACE, HandoverLimits, PROCESS_GRACE};
 use crate::types::{Duration, Instant};
 
 /// The default of [`StopLimits::shutdown_grace`].
@@ -14,7 +14,7 @@ const RESERVE: Duration = Duration::from_secs(3);
 #[non_exhaustive]
 pub struct StopLimits {
     /// How long a process may make no progress before the others go on without it. Processes get twice this time
-    /// in all. With the default, they may also use `shutdown_grace`, except for its last 3 s.
+    /// in all. Unless it is shorter than the default, they may also use `shutdown_grace`, except for its last 3 s.
     pub process_grace: Duration,
     /// How long the node's output may stall before the node gives up on it.
     pub flush_deadline: Duration,
@@ -74,7 +74,7 @@ impl Schedule {
     }
 
     fn borrowed(&self) -> Duration {
-        match self.limits.process_grace == PROCESS_GRACE {
+        match self.limits.process_grace >= PROCESS_GRACE {
             true => self.limits.shutdown_grace.saturating_sub(RESERVE),
             false => Duration::ZERO,
         }
@@ -82,19 +82,21 @@ impl Schedule {
 
     /// When the other processes must begin to stop, however steadily keyed servers still exit.
     pub(super) fn close_by(&self) -> Instant {
-        self.before_kill(self.began + HANDOVER_GRACE, self.limits.process_grace.saturating_mul(2))
+        let wait = self
+            .before_kill(self.began + HANDOVER_GRACE, self.limits.process_grace.saturating_mul(2));
+        // A very short limit of the program must leave time for the other processes too.
+        self.limits.exit_within.map_or(wait, |limit| wait.min(self.began + limit / 4 * 3))
     }
 
     /// When servers skip to `terminate`, and stalled handlers are killed unless their processes trap exits.
     pub(super) fn first_cut(&self) -> Instant {
-        let grace = self.limits.process_grace;
-        self.cut(grace.saturating_add(grace / 5))
+        self.cut(self.grace().saturating_add(self.grace() / 5))
     }
 
     /// When stalled processes that do not trap exits are killed even in `terminate`, and the wait for functions
     /// ends. A process that was blocked by their locks then has a whole grace period.
     pub(super) fn second_cut(&self) -> Instant {
-        self.cut(self.limits.process_grace)
+        self.cut(self.grace())
     }
 
     /// When stalled handlers are killed even if their processes trap exits.
@@ -102,9 +104,20 @@ impl Schedule {
         self.second_cut() + self.kill_at.since(self.second_cut()) / 2
     }
 
-    /// No cut comes before a grace period has passed, unless the program's own limit is shorter.
+    /// The `process_grace`, or less if the program's own limit leaves no time for two.
+    pub(super) fn grace(&self) -> Duration {
+        self.limits.process_grace.min(self.kill_at.since(self.closed_at) / 2)
+    }
+
+    /// For how long the node waits for keyed servers at most, and when they must have exited.
+    pub(super) fn handover_limits(&self) -> HandoverLimits {
+        let wait = self.close_by().since(self.began);
+        HandoverLimits { wait, kill: self.second_cut().since(self.began).max(wait) }
+    }
+
+    /// No cut comes before a grace period has passed.
     fn cut(&self, lead: Duration) -> Instant {
-        self.before_kill(self.closed_at + self.limits.process_grace, lead).min(self.kill_at)
+        self.before_kill(self.closed_at + self.grace(), lead)
     }
 
     fn before_kill(&self, earliest: Instant, lead: Duration) -> Instant {

@@ -31,7 +31,7 @@ fn the_limits_of_the_application_hold() {
     assert_eq!(times(SECOND.into(), Duration::ZERO, false), [1_000, 1_000, 2_000, 14_000]);
     assert_eq!(times(PROCESS_GRACE.into(), 60 * SECOND, true), [73_000, 74_000, 79_000, 82_000]);
     let hurried = StopLimits { exit_within: Some(8 * SECOND), ..PROCESS_GRACE.into() };
-    assert_eq!(times(hurried, Duration::ZERO, false), [5_000, 5_000, 7_000, 7_750]);
+    assert_eq!(times(hurried, Duration::ZERO, false), [3_500, 3_500, 7_000, 7_750]);
 }
 
 /// For how many polls of 10 ms the passes wait. `servers` has the handled and the queued casts of two servers.
@@ -42,6 +42,7 @@ fn polls(servers: impl Fn(u32) -> [(u32, u32); 2]) -> u32 {
         let (handled, casts) = servers(poll.get())[serial as usize];
         let workload = Workload { handled, casts, ..Workload::default() };
         Some(Activity {
+            is_full: false,
             kind: ProcessKind::Server,
             handler: (casts > 0).then_some(handled.into()),
             workload,
@@ -68,5 +69,5 @@ fn the_passes_follow_a_chain_but_neither_a_hang_nor_an_endless_sender_nor_a_cycl
     assert_eq!(polls(chain), 400);
     assert_eq!(polls(|_| [(0, 1), (0, 0)]), 100);
     assert_eq!(polls(|n| [(n, 50_000), (0, 0)]), 1);
-    assert_eq!(polls(|n| [(n.div_ceil(2), 1 - n % 2), (n / 2, n % 2)]), 4);
+    assert_eq!(polls(|n| [(n.div_ceil(2), 1 - n % 2), (n / 2, n % 2)]), 6);
 }

@@ -65,7 +65,7 @@ pub(crate) use deaths::{is_death_report, report_death};
 pub use directory::{Directory, NameRefused};
 pub use dispatch::{Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Scope};
 pub use input::{Queued, urgent_signal};
-pub(crate) use notice::Notice;
+pub(crate) use notice::{Handover, Notice};
 pub use output::{
     CRASH_GRACE, Due, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, OUTPUT_MAX, OUTPUT_PAUSE, Output,
 };
@@ -79,7 +79,7 @@ pub use crate::interface::declaration::is_service;
 #[doc(hidden)]
 pub use crate::processes::process::host_status::HostStatus;
 pub use crate::processes::process::stopping::{
-    Activity, PROCESS_GRACE, ProcessKind, Role, Workload,
+    Activity, HandoverLimits, PROCESS_GRACE, ProcessKind, Role, Workload,
 };
 pub(crate) use crate::processes::process::stopping::{HANDOVER_GRACE, QUEUED_STOP};
 pub use crate::processes::shutdown_report::ShutdownReport;

@@ -31,6 +31,28 @@ pub(crate) enum Notice {
     Left,
 }
 
+/// What a router or a shard tells its node about a handover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Handover {
+    /// The router has done what the last notice asked for.
+    Confirmed,
+    /// The node must await that however long it takes, because the application has set the grace period.
+    ExplicitGrace,
+    /// Whether the shard needs the node's other processes, because it serves or has served a moment ago.
+    Serving(bool),
+}
+
+impl Handover {
+    pub(crate) fn tell(self, cx: &mut ActorContext<'_>) {
+        let name = ProcessName::new(CONFIRMATIONS).expect("the constant name is valid");
+        cx.send_after(Duration::ZERO, (cx.me().node, name), MARK.write(&self));
+    }
+
+    pub(crate) fn read(payload: &[u8]) -> Self {
+        MARK.read(payload).unwrap_or(Self::Confirmed)
+    }
+}
+
 impl Notice {
     pub(crate) fn to(self, ProcessId { node, birth, serial }: ProcessId) -> Delivery {
         let destination = Destination::Process(ProcessAt { birth, serial });
@@ -42,22 +64,6 @@ impl Notice {
     /// Decodes a message from the node `from`. `None` unless it is a notice from the local node.
     pub(crate) fn read(cx: &ActorContext<'_>, from: NodeId, payload: &[u8]) -> Option<Self> {
         MARK.read(payload).filter(|_| from == cx.me().node)
-    }
-
-    /// Tells the node that this router has done what the last notice asked for.
-    pub(crate) fn confirm(cx: &mut ActorContext<'_>) {
-        Self::answer(cx, &[]);
-    }
-
-    /// Tells the node to wait for that confirmation however long it takes, because the application has set the
-    /// router's grace period.
-    pub(crate) fn announce_explicit_grace(cx: &mut ActorContext<'_>) {
-        Self::answer(cx, &[1]);
-    }
-
-    fn answer(cx: &mut ActorContext<'_>, payload: &'static [u8]) {
-        let name = ProcessName::new(CONFIRMATIONS).expect("the constant name is valid");
-        cx.send_after(Duration::ZERO, (cx.me().node, name), Bytes::from_static(payload));
     }
 
     /// Whether a timer for this target is a confirmation to the node `me`.

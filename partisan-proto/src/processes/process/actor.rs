@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::host_status::HostStatus;
 use super::schedule::Schedule;
+use super::stopping::{HandoverLimits, Workload};
 use super::time_of_day::TimeOfDay;
 use crate::interface::{
     Alias, Broadcast, Lane, MonitorOptions, NodeFilter, ProcessAct, Send, Server, Signal,
@@ -139,7 +140,7 @@ pub trait Actor: fmt::Debug + core::marker::Send {
 
     /// The work of a behavior, for a shutdown. `None` for any other actor.
     #[doc(hidden)]
-    fn workload(&self) -> Option<super::stopping::Workload> {
+    fn workload(&self) -> Option<Workload> {
         None
     }
 
@@ -379,6 +380,11 @@ impl<'a> ActorContext<'a> {
     /// that split their steps are told.
     pub(crate) fn is_node_stopping(&self) -> bool {
         self.status.as_ref().is_some_and(HostStatus::is_stopping)
+    }
+
+    /// How much time the node has for its keyed servers when it stops or leaves. Only supervisors are told.
+    pub(crate) fn handover_limits(&self) -> HandoverLimits {
+        self.status.as_ref().map_or(HandoverLimits::DEFAULT, HostStatus::handover_limits)
     }
 
     /// Returns the identifier of this process (`self/0`).

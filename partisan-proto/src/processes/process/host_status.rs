@@ -1,8 +1,10 @@
-//! What supervisors need to know about the driver that runs them.
+//! What supervisors and shards need to know about the driver that runs them.
 
 use alloc::sync::Arc;
 use core::sync::atomic::{AtomicBool, Ordering};
 
+use super::stopping::HandoverLimits;
+use crate::types::sync::Mutex;
 use crate::types::{Random, Seed, Serial};
 
 /// The state that a driver shares with its supervisors. All clones refer to the same state.
@@ -15,6 +17,7 @@ struct Status {
     seed: u64,
     drops_late: bool,
     is_stopping: AtomicBool,
+    handover_limits: Mutex<HandoverLimits>,
 }
 
 impl HostStatus {
@@ -22,7 +25,12 @@ impl HostStatus {
     /// of an actor before it has dropped it.
     #[must_use]
     pub fn new(seed: u64, drops_late: bool) -> Self {
-        Self(Arc::new(Status { seed, drops_late, is_stopping: AtomicBool::new(false) }))
+        Self(Arc::new(Status {
+            seed,
+            drops_late,
+            is_stopping: AtomicBool::new(false),
+            handover_limits: Mutex::new(HandoverLimits::DEFAULT),
+        }))
     }
 
     /// Records that the node spawns no more processes, because it shuts down.
@@ -34,6 +42,15 @@ impl HostStatus {
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.0.is_stopping.load(Ordering::Acquire)
+    }
+
+    /// Tells the shards how much time a shutdown has for them.
+    pub fn set_handover_limits(&self, limits: HandoverLimits) {
+        *self.0.handover_limits.lock() = limits;
+    }
+
+    pub(crate) fn handover_limits(&self) -> HandoverLimits {
+        *self.0.handover_limits.lock()
     }
 
     pub(crate) fn drops_late(&self) -> bool {

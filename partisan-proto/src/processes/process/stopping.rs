@@ -13,6 +13,22 @@ pub(crate) const HANDOVER_GRACE: Duration = Duration::from_secs(3);
 /// The message that asks a server to stop. Unlike a signal, it never overtakes the mailbox.
 pub(crate) const QUEUED_STOP: Mark = Mark::new(*b"qs");
 
+/// The times of keyed servers without a grace period of the application, from the start of a shutdown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct HandoverLimits {
+    /// For how long the node's other processes keep running at most.
+    pub(crate) wait: Duration,
+    /// When the remaining servers are killed.
+    pub(crate) kill: Duration,
+}
+
+impl HandoverLimits {
+    /// Those of a leave, and of a shutdown with the default settings.
+    pub(crate) const DEFAULT: Self =
+        Self { wait: Duration::from_secs(12), kill: Duration::from_secs(17) };
+}
+
 /// Determines when, and by whom, a process is asked to exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
@@ -50,6 +66,8 @@ pub struct Activity {
     pub handler: Option<u64>,
     /// The work of a server, including its mailbox.
     pub workload: Workload,
+    /// Whether the mailbox of a server is full.
+    pub is_full: bool,
 }
 
 /// The work of a server.

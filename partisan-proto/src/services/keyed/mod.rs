@@ -251,6 +251,7 @@ use self::activity::{Activity, Tenure};
 use self::lanes::CallLanes;
 pub use crate::interface::declaration::services::keyed::KEYED_PREFIX;
 use crate::processes::behaviour::{Behaviour, Protocol, ServerRef};
+use crate::processes::host::HandoverLimits;
 use crate::types::{ChannelId, Duration, Instant, NameError, NodeId, ProcessName};
 
 /// Added to a call's timeout, so that the router's more specific error arrives first.
@@ -272,9 +273,7 @@ pub const MAX_WAITING_BYTES: usize = 16 << 20;
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default of [`KeyedOptions::grace`].
 pub const STOP_TIMEOUT: Duration = crate::processes::host::HANDOVER_GRACE;
-/// Without a grace period of the application, a shutdown kills keyed servers after this long.
-const SHUTDOWN_TIME: Duration = Duration::from_secs(17);
-/// The same, for a final write outside a shutdown.
+/// Without a grace period of the application, a final write outside a shutdown is killed after this long.
 const WRITE_LIMIT: Duration = Duration::from_secs(30);
 /// After a start that failed, the callers of the key get the same error for this long. If the servers
 /// of a key keep crashing before their first request, the next start waits for this long.
@@ -426,7 +425,8 @@ impl KeyedOptions {
     /// requests and its `terminate` before it is killed.
     ///
     /// By default, a server has [`STOP_TIMEOUT`] to begin its `terminate`, which may then take 30 s. Its shard serves
-    /// its other keys again while it waits for such a late write. All servers share 17 s of a shutdown.
+    /// its other keys again while it waits for such a late write. All servers share 17 s of a shutdown, but one that
+    /// has been busy for 6 s is killed once its shard has kept callers waiting for 3 s.
     ///
     /// When the node stops or leaves, all servers share one grace period, counted from the start of
     /// the shutdown. So it must cover the final writes of all of them. In other cases servers stop
@@ -440,7 +440,7 @@ impl KeyedOptions {
     ///
     /// # During a shutdown
     ///
-    /// Each shard keeps serving until its turn to stop, and until no server has work in progress. In the last 3 s of the grace period, all
+    /// Each shard keeps serving until its turn to stop, and for up to 5 s until no server has work in progress. In the last 3 s of the grace period, all
     /// remaining shards stop serving, and new calls wait for the next host. A handler or
     /// `terminate` can still call keys in shards that are stopping, with four exceptions:
     /// - A call made through a spawned task or another process waits for the shard's next host. If
@@ -747,12 +747,16 @@ impl KeyedOptions {
     /// During the final [`STOP_TIMEOUT`] of the grace period, callers wait for the next host. That
     /// wait is shorter than the default call timeout.
     const fn serving_time(&self) -> Duration {
-        self.shutdown_time().saturating_sub(STOP_TIMEOUT)
+        self.handover_limits(HandoverLimits::DEFAULT).wait.saturating_sub(STOP_TIMEOUT)
     }
 
-    /// The time that all servers share when their node stops or leaves.
-    const fn shutdown_time(&self) -> Duration {
-        if self.has_explicit_grace { self.grace } else { SHUTDOWN_TIME }
+    /// The times that all servers share when their node stops or leaves. `of_node` is what the node can spare.
+    const fn handover_limits(&self, of_node: HandoverLimits) -> HandoverLimits {
+        if self.has_explicit_grace {
+            HandoverLimits { wait: self.grace, kill: self.grace }
+        } else {
+            of_node
+        }
     }
 
     /// How long a final write may take outside a shutdown.

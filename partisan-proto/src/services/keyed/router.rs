@@ -23,7 +23,7 @@ use crate::config::Config;
 use crate::interface::Signal;
 use crate::processes::behaviour::{Behaviour, Engine, Report};
 use crate::processes::description::Description;
-use crate::processes::host::Notice;
+use crate::processes::host::{Handover, Notice};
 use crate::processes::overview::{self, KeyedDetails, Overview, ShedCounts};
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{Duration, ExitReason, Failure, Instant, ProcessId, ReplyTo};
@@ -250,7 +250,7 @@ impl KeyRouter {
         if notice != Notice::Left {
             if notice == Notice::HandOver && self.options.has_explicit_grace && self.kind.is_some()
             {
-                Notice::announce_explicit_grace(cx);
+                Handover::ExplicitGrace.tell(cx);
             }
             placement.leave(cx);
             self.notice = Some((notice, cx.now()));
@@ -288,7 +288,7 @@ impl KeyRouter {
             && (notice == Notice::HandOver || self.poll_departure(cx, since))
         {
             self.notice = None;
-            Notice::confirm(cx);
+            Handover::Confirmed.tell(cx);
         }
 
         if self.ending_since.is_some_and(|since| self.poll_departure(cx, since)) {

@@ -12,6 +12,7 @@
 
 mod crash_loops;
 mod hand_over;
+mod shutdown;
 mod starts;
 mod stops;
 
@@ -22,6 +23,7 @@ use alloc::sync::Arc;
 use core::mem;
 
 use self::crash_loops::CrashLoops;
+use self::shutdown::Shutdown;
 use self::starts::PendingStart;
 use self::stops::Purpose;
 use super::activity::{Gate, Tenure};
@@ -113,8 +115,8 @@ pub(super) struct Shard {
     turn: Option<Ticket>,
     /// Which requests may start a server. It closes while the shard pauses for a move.
     gate: Gate,
-    /// The end of the grace period, once the node stops or leaves.
-    shutdown_deadline: Option<Instant>,
+    /// `Some` once the node stops or leaves.
+    shutdown: Option<Shutdown>,
     /// `Shutdown` tells the router that the node stops.
     exit_reason: ExitReason,
     agenda: Agenda<Task>,
@@ -147,8 +149,10 @@ enum Task {
     /// Sheds the queued start of this key if no router waits for it any more.
     CheckPending(String),
     ForgetFailure(String),
-    /// Drains without waiting for admission, because the shutdown deadline is near.
+    /// Drains without waiting for admission or for a slow server, because the node shuts down.
     Drain,
+    /// Checks whether a drain during a shutdown holds callers up.
+    CheckDrain,
     /// Serves again, because the drain is slow.
     Reopen,
 }
@@ -207,7 +211,7 @@ impl Shard {
             move_due: now,
             turn: None,
             gate: Gate::Open,
-            shutdown_deadline: None,
+            shutdown: None,
             exit_reason: ExitReason::Normal,
             agenda: Agenda::new(),
             permit: None,
@@ -352,7 +356,7 @@ impl Shard {
     /// Handles a router's request to find this shard's holder, or to locate the server of a key.
     fn on_request(&mut self, cx: &mut ActorContext<'_>, from: ReplyTo, payload: &[u8]) {
         self.was_asked = true;
-        self.asked_at = cx.now();
+        self.on_asked(cx.now());
         let nested = as_nested(payload);
         let Some(Request::Question(question)) = Request::read(nested.unwrap_or(payload)) else {
             return cx.reply(from, Err(Failure::NotUnderstood));
@@ -457,7 +461,9 @@ impl Shard {
             Task::ForgetFailure(key) => _ = self.failures.remove(&key),
             Task::Drain if self.phase == Phase::Serving => self.drain(cx),
             Task::Drain => {}
-            Task::Reopen => self.reopen(cx),
+            Task::CheckDrain => self.check_drain(cx),
+            Task::Reopen if self.shutdown.is_none() => _ = self.reopen(cx),
+            Task::Reopen => {}
         }
     }
 

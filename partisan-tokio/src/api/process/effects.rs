@@ -7,7 +7,6 @@ use std::task::Poll;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use partisan_proto::driver::host::ProcessKind;
 use partisan_proto::driver::host::{Attempt, EffectDriver, Obstacle, Output, Place, caught};
 use partisan_proto::interface::{self, Broadcast, Lane, ProcessAct};
 use partisan_proto::processes::behaviour::Report;
@@ -172,9 +171,6 @@ impl EffectDriver for Performer<'_> {
             _ = parent.state().expect(monitor.number);
         }
 
-        if caught(|| actor.is_keyed_server()) == Some(true) {
-            state.set_kind(ProcessKind::Keyed);
-        }
         if let Err(error) = event_loop.add_process(&state, options.clone(), supervisor) {
             tracing::warn!(parent = %parent.id(), %error, "an actor was not spawned");
             caught(|| drop(actor));

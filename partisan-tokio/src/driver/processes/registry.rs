@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::driver::built_in::{Release, RemoteSpawn};
-use partisan_proto::driver::host::{ProcessKind, caught};
+use partisan_proto::driver::host::caught;
 use partisan_proto::interface::{ProcessAct, SpawnOptions};
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{Serial, Target, Ticket};
@@ -237,9 +237,7 @@ impl EventLoop {
         options: SpawnOptions,
         supervisor: Option<Serial>,
     ) -> Result<(), NodeError> {
-        // A shard that is still moving keeps serving.
-        let is_closed = self.driver.host_status.is_stopping() && state.kind() != ProcessKind::Keyed;
-        if is_closed || self.core.is_stopping() {
+        if self.driver.host_status.is_stopping() || self.core.is_stopping() {
             return Err(CommandError::Stopping.into());
         }
 

@@ -120,7 +120,13 @@ impl ProcessState {
         let in_step = u32::from(!is_idle && queued == 0 && handler.is_none());
         let casts = casts + queued as u32 + in_step;
         let is_terminating = self.workload.1.load(Ordering::Acquire);
-        Activity { kind, handler, workload: Workload { handled, casts, calls, is_terminating } }
+        let is_full = queued > 0 && self.mailbox.is_full();
+        Activity {
+            kind,
+            handler,
+            workload: Workload { handled, casts, calls, is_terminating },
+            is_full,
+        }
     }
 
     /// The casts and messages that a server has left behind at its exit.

@@ -88,19 +88,18 @@ impl EventLoop {
         self.driver.is_stopping.store(true, Ordering::Release);
         self.driver.readiness.lock().on_stop();
         self.finish_startup();
-        // Start the handover. Its reply is not needed, because `continue_stop` polls the core.
-        self.command(Command::HandOver, oneshot::channel().0);
 
         let mut limits = StopLimits::from(self.driver.limits.process_grace);
         limits.flush_deadline = self.driver.limits.flush_deadline;
         limits.shutdown_grace = self.driver.limits.store_grace();
         limits.exit_within = *self.driver.shutdown.time_left.lock();
-        self.processes.stopping = Some(Stopping {
-            stop: Box::new(Stop::new(self.driver.clock(), limits)),
-            leaves: Vec::new(),
-            replies: vec![reply],
-            had_functions: false,
-        });
+        let stop = Box::new(Stop::new(self.driver.clock(), limits));
+        self.driver.host_status.set_handover_limits(stop.handover_limits());
+
+        // Start the handover. Its reply is not needed, because `continue_stop` polls the core.
+        self.command(Command::HandOver, oneshot::channel().0);
+        self.processes.stopping =
+            Some(Stopping { stop, leaves: Vec::new(), replies: vec![reply], had_functions: false });
     }
 
     /// Starts a graceful shutdown that also leaves the cluster.

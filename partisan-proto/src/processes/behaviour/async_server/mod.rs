@@ -127,7 +127,7 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
 
     /// Called before the server exits (`terminate/2`), for example to await a final write.
     ///
-    /// It runs after [`AsyncContext::end`], on a stop request, and when the parent exits while the
+    /// It runs after [`AsyncContext::end`], on a stop request, when its node shuts down, and when the parent exits while the
     /// server traps exits. It does not run after a panic, a kill, or an untrapped exit signal.
     ///
     /// A keyed server can get a more detailed cause from

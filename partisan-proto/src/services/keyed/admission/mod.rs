@@ -125,8 +125,7 @@ impl Admission {
             router: options.router.clone(),
             throttles_threads: options.automatic_limits != Some(false),
             state: Mutex::new(State {
-                stops: Stops::new(options.grace, Arc::clone(&limits.writes))
-                    .with_shutdown_time(options.shutdown_time()),
+                stops: Stops::new(options.grace, Arc::clone(&limits.writes)),
                 slice: TimeSlice::default(),
                 last_ticket: 0,
                 poll_at: None,
@@ -248,6 +247,11 @@ impl Admission {
     /// Begins the shutdown of this many servers, which share one deadline. `None` ends it.
     pub(super) fn set_shutdown(&self, now: Instant, servers: Option<usize>) {
         self.state.lock().stops.set_shutdown(now, servers);
+    }
+
+    /// Sets the time within which those servers should have stopped. By default it is their grace period.
+    pub(super) fn set_shutdown_time(&self, time: Duration) {
+        self.state.lock().stops.shutdown_time = time;
     }
 
     /// Charges the time slice for a step that has held its thread between two readings of the steady clock.

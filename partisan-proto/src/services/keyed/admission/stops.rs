@@ -48,7 +48,7 @@ pub(super) struct Stops {
     writes: Arc<Mutex<Writes>>,
     grace: Duration,
     /// The time that all stops of a shutdown share.
-    shutdown_time: Duration,
+    pub(super) shutdown_time: Duration,
     /// The unfinished stops, by their sequence numbers.
     in_flight: OrderedMap<u64, Stop>,
     /// These sequence numbers, by ticket number.
@@ -121,10 +121,6 @@ impl Stops {
             estimate: Estimate::new(Instant::ZERO),
             shutdown: None,
         }
-    }
-
-    pub(super) fn with_shutdown_time(self, shutdown_time: Duration) -> Self {
-        Self { shutdown_time, ..self }
     }
 
     pub(super) const fn in_flight(&self) -> usize {

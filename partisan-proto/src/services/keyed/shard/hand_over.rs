@@ -20,7 +20,7 @@ use crate::services::keyed::local::CHECK;
 use crate::services::keyed::moving::{Move, Plan};
 use crate::services::keyed::slot::{Slot, State};
 use crate::services::keyed::{KeyedError, STOP_TIMEOUT, StopCause};
-use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, Serial};
+use crate::types::{Duration, Instant, NodeId, ProcessId, Serial};
 
 impl Shard {
     /// Handles the router's decision whether the shard belongs on another host. A lookup that has begun
@@ -39,7 +39,7 @@ impl Shard {
     pub(super) fn set_moving(&mut self, cx: &mut ActorContext<'_>, is_moving: bool) {
         match self.phase {
             // A shutdown is already draining the shard, and cannot be canceled.
-            _ if self.shutdown_deadline.is_some() => {}
+            _ if self.shutdown.is_some() => {}
             Phase::Acquiring | Phase::Fencing if is_moving => self.drain(cx),
             Phase::Serving if is_moving && self.moving.is_none() => {
                 self.moving = Some(Move::new(cx.now(), self.kind.counts.moving.take(usize::MAX)));
@@ -61,49 +61,21 @@ impl Shard {
         }
     }
 
-    /// Drains the shard within the grace period, because its node stops or leaves.
-    pub(super) fn shut_down(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
-        // The node and the router may both ask for this, in either order. The node's reason takes precedence.
-        if self.exit_reason != ExitReason::Shutdown {
-            self.exit_reason = reason;
-        }
-        if self.shutdown_deadline.is_some() {
-            return;
-        }
-
-        let options = &self.kind.options;
-        self.shutdown_deadline = Some(cx.now() + options.shutdown_time());
-        let serving_time = options.serving_time();
-        // The deadline replaces the limits of the servers that are late already.
-        for serial in self.servers_where(|slot| slot.state == State::Late) {
-            self.set_server_timer(serial, cx.now() + serving_time + STOP_TIMEOUT);
-        }
-        if self.phase != Phase::Serving || serving_time.is_zero() {
-            return self.drain(cx);
-        }
-
-        self.agenda.add(cx.now() + serving_time, Task::Drain);
-        self.moving.get_or_insert_with(|| Move::new(cx.now(), None));
-        self.continue_hand_over(cx);
-    }
-
     /// Lets a draining shard serve again, so that a slow server holds up only its own key. It does so only once, or
     /// steady calls to servers that are all slow would keep it from ever moving.
-    pub(super) fn reopen(&mut self, cx: &mut ActorContext<'_>) {
-        let now = cx.now();
-        let has_time = self.shutdown_deadline.is_none_or(|deadline| now + STOP_TIMEOUT < deadline);
-        let Some(moving) = self.moving.as_mut().filter(|it| it.reopened_at.is_none()) else {
-            return;
+    pub(super) fn reopen(&mut self, cx: &mut ActorContext<'_>) -> bool {
+        let is_slow = self.phase == Phase::Draining && !self.servers.is_empty();
+        let Some(moving) = self.moving.as_mut().filter(|it| is_slow && it.reopened_at.is_none())
+        else {
+            return false;
         };
-        if self.phase != Phase::Draining || self.servers.is_empty() || !has_time {
-            return;
-        }
 
-        moving.reopened_at = Some(now);
+        moving.reopened_at = Some(cx.now());
         self.phase = Phase::Serving;
         self.servers.values_mut().for_each(|slot| slot.started_during_drain = false);
         self.set_gates(cx, Gate::Open, None);
         self.continue_hand_over(cx);
+        true
     }
 
     /// Takes the next step toward the drain, if the shard has its turn.
@@ -117,6 +89,9 @@ impl Shard {
             slot.state == State::Late || is_stopping && Some(slot.started_at) < reopened_at
         };
         if self.servers.values().any(is_slow) {
+            if !self.can_wait_for_work(cx) {
+                return self.drain(cx);
+            }
             self.set_gates(cx, Gate::Open, None);
             return self.keep_serving(cx);
         }
@@ -133,14 +108,18 @@ impl Shard {
 
         let now = cx.now();
         // A shutdown is in a hurry, so it accepts that a server on another thread may be beginning a request.
-        let must_plan = self.shutdown_deadline.is_none()
+        let must_plan = self.shutdown.is_none()
             || self.servers.values().any(|it| it.activity.busy_since().is_some());
         let plan = self
             .moving
             .as_mut()
             .filter(|_| must_plan)
             .and_then(|moving| moving.plan(now, &self.servers));
-        let Some(Plan { gate, sole_blocker, to_stop }) = plan else { return self.drain(cx) };
+        let Some(Plan { gate, sole_blocker, to_stop }) =
+            plan.filter(|_| self.can_wait_for_work(cx))
+        else {
+            return self.drain(cx);
+        };
         for serial in to_stop {
             if let Some(slot) = self.servers.get(&serial)
                 && slot.state == State::Running
@@ -159,20 +138,9 @@ impl Shard {
         }
     }
 
-    /// Yields the turn while a slow server blocks this shard's move, so that others can move. In a shutdown, the
-    /// servers without work do not wait for it.
+    /// Yields the turn while a slow server blocks this shard's move, so that others can move.
     fn keep_serving(&mut self, cx: &mut ActorContext<'_>) {
         self.queued.cancel(&mut self.turn);
-        if self.shutdown_deadline.is_some() {
-            let is_idle = |slot: &Slot| {
-                slot.state == State::Running
-                    && slot.ticket.is_none()
-                    && slot.activity.busy_since().is_none()
-            };
-            for serial in self.servers_where(is_idle) {
-                self.request_stop(cx, serial, Purpose::Evict);
-            }
-        }
         self.agenda
             .reschedule(&mut self.move_due, cx.now() + SLOW_POLL_INTERVAL, || Task::CheckMove);
     }
@@ -204,6 +172,7 @@ impl Shard {
             self.agenda.add(cx.now() + STOP_TIMEOUT + ABORT_TIMEOUT * 2, Task::Reopen);
         }
         self.phase = Phase::Draining;
+        self.on_closing(cx.now());
         let refusal = Err(KeyedError::NotRunning);
         self.waiters.answer(cx, &refusal);
         self.servers.values_mut().for_each(|slot| slot.waiters.answer(cx, &refusal));
@@ -226,13 +195,13 @@ impl Shard {
     }
 
     pub(super) const fn cause_of_drain(&self) -> StopCause {
-        if self.shutdown_deadline.is_some() { StopCause::Shutdown } else { StopCause::Move }
+        if self.shutdown.is_some() { StopCause::Shutdown } else { StopCause::Move }
     }
 
     /// Whether a draining shard still serves nested requests, on which its own servers may be waiting.
     pub(super) fn serves_nested(&self, cx: &ActorContext<'_>, caller: NodeId) -> bool {
         let can_wait = caller != cx.me().node && !self.kind.counts.is_alone();
-        match self.shutdown_deadline {
+        match self.shutdown_deadline() {
             // A request that begins shortly before the deadline would be killed with its server.
             Some(deadline) if can_wait => {
                 cx.now() + self.kind.options.grace.min(STOP_TIMEOUT) / 3 < deadline
@@ -246,11 +215,11 @@ impl Shard {
     /// Logs and counts a completed handover, with the time that it took.
     pub(super) fn report_move(&self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
-        let waited = match (&self.moving, self.shutdown_deadline) {
+        let waited = match (&self.moving, self.shutdown) {
             // Nothing moves if the shard never served, or if there is no other host.
             _ if self.permit.is_none() || self.kind.counts.is_alone() => return,
             (Some(moving), _) => now.since(moving.began),
-            (None, Some(deadline)) => (now + self.kind.options.shutdown_time()).since(deadline),
+            (None, Some(shutdown)) => now.since(shutdown.began),
             (None, None) => return,
         };
         self.kind.counts.note_move();
@@ -258,7 +227,7 @@ impl Shard {
         cx.report(Report::ShardMoved { kind, shard: self.number(), waited });
     }
 
-    fn servers_where(&self, is_wanted: impl Fn(&Slot) -> bool) -> Vec<Serial> {
+    pub(super) fn servers_where(&self, is_wanted: impl Fn(&Slot) -> bool) -> Vec<Serial> {
         self.servers.iter().filter(|(_, slot)| is_wanted(slot)).map(|(serial, _)| *serial).collect()
     }
 }

@@ -38,9 +38,10 @@ pub(super) enum Purpose {
 impl Shard {
     /// Schedules [`Shard::on_server_timer`] for `at`, or for the shutdown deadline if that is earlier.
     pub(super) fn set_server_timer(&mut self, serial: Serial, at: Instant) {
+        let deadline = self.shutdown_deadline();
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         // An aborted server gets its `ABORT_TIMEOUT` even after the deadline.
-        let deadline = self.shutdown_deadline.filter(|_| slot.state != State::Aborted);
+        let deadline = deadline.filter(|_| slot.state != State::Aborted);
         let at = deadline.map_or(at, |deadline| deadline.min(at));
         self.agenda.reschedule(&mut slot.due, at, || Task::CheckServer(serial));
     }
@@ -53,7 +54,7 @@ impl Shard {
         let options = &self.kind.options;
         let server = ProcessId { serial, ..cx.me() };
 
-        let can_wait = self.shutdown_deadline.is_none_or(|deadline| now < deadline);
+        let can_wait = self.shutdown.is_none_or(|it| now < it.deadline);
         let last_used = slot.activity.last_used();
         let idle_at = last_used.unwrap_or(now) + options.idle;
         // The grace period does not run while a caller waits for a request in progress.
@@ -93,12 +94,10 @@ impl Shard {
                 }
                 self.set_server_timer(serial, now + options.idle.min(CHECK_INTERVAL));
             }
-            State::Running => {
-                match slot.expected_router().filter(|_| self.shutdown_deadline.is_none()) {
-                    Some(router) => self.begin_idle_check(cx, server, router),
-                    None => self.request_stop(cx, serial, Purpose::Idle),
-                }
-            }
+            State::Running => match slot.expected_router().filter(|_| self.shutdown.is_none()) {
+                Some(router) => self.begin_idle_check(cx, server, router),
+                None => self.request_stop(cx, serial, Purpose::Idle),
+            },
 
             State::Stopping if can_wait && now < grace_end => {
                 // An extension shrinks as the other stops end, so check it again.
@@ -107,21 +106,25 @@ impl Shard {
             State::Stopping
                 if can_wait
                     && !options.has_explicit_grace
-                    && (slot.activity.is_terminating() || self.shutdown_deadline.is_some()) =>
+                    && (slot.activity.is_terminating() || self.shutdown.is_some()) =>
             {
                 slot.state = State::Late;
                 slot.finish_job(cx);
                 let kill_at = now + (options.write_limit() - options.grace);
                 self.set_server_timer(serial, kill_at);
             }
-            State::Stopping | State::Late => {
-                slot.state = State::Aborted;
-                slot.activity.abort();
-                cx.send(&server.into(), STOP.write(&()));
-                self.set_server_timer(serial, now + ABORT_TIMEOUT);
-            }
+            State::Stopping | State::Late => self.abort(cx, serial),
             State::Starting | State::Aborted => cx.exit(server, ExitReason::Kill),
         }
+    }
+
+    /// Tells a stopping server to exit immediately, and kills it if it does not.
+    pub(super) fn abort(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
+        let Some(slot) = self.servers.get_mut(&serial) else { return };
+        slot.state = State::Aborted;
+        slot.activity.abort();
+        cx.send(&ProcessId { serial, ..cx.me() }.into(), STOP.write(&()));
+        self.set_server_timer(serial, cx.now() + ABORT_TIMEOUT);
     }
 
     /// Asks a router whether its call to an idle server is still on its way. On a slow link, a call can take
@@ -180,7 +183,7 @@ impl Shard {
         if self.queued.admit_or_queue(slot.ticket.insert(ticket), || Queued::Stop(serial, purpose))
         {
             self.on_stop_admitted(cx, serial, purpose);
-        } else if let Some(deadline) = self.shutdown_deadline {
+        } else if let Some(deadline) = self.shutdown_deadline() {
             self.set_server_timer(serial, deadline);
         }
     }
@@ -195,9 +198,7 @@ impl Shard {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         let now = cx.now();
         // A shutdown saves the state from before it at once, in case the program is killed.
-        let is_older = self
-            .shutdown_deadline
-            .is_some_and(|it| slot.started_at + self.kind.options.shutdown_time() <= it);
+        let is_older = self.shutdown.is_some_and(|it| slot.started_at <= it.began);
         let min_pause = if is_older { Duration::ZERO } else { MIN_PAUSE };
         match purpose {
             Purpose::Drain => self.stop(cx, serial, self.cause_of_drain()),

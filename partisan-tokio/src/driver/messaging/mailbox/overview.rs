@@ -63,6 +63,10 @@ impl MailboxQueue {
         )
     }
 
+    pub(crate) fn is_full(&self) -> bool {
+        !self.state.lock().admission.has_room()
+    }
+
     /// Gives the process a label, unless it has one.
     pub(crate) fn set_label(&self, label: impl FnOnce() -> Cow<'static, str>) {
         self.label.get_or_init(label);

@@ -1,12 +1,12 @@
 //! Keyed servers move without loss.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol, ServerHandle};
 use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::testing::LocalCluster;
 use partisan_tokio::{ExitReason, Keyed, KeyedOptions};
@@ -19,12 +19,33 @@ use crate::support::{MINUTE, Outcome, SECOND, cluster, ms, pass};
 struct Database {
     connections: Semaphore,
     saved: AtomicU32,
+    /// When the first host has stopped its [`Pool`].
+    pool_closed_at: OnceLock<Instant>,
+}
+
+/// The local server without which a final write fails.
+#[derive(Debug)]
+struct Pool(Arc<Database>);
+
+impl Protocol for Pool {
+    type Call = ();
+    type Reply = ();
+    type Cast = Never;
+}
+
+impl AsyncServer for Pool {
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
+
+    async fn terminate(&mut self, _: &ExitReason, _: &AsyncContext) {
+        _ = self.0.pool_closed_at.set(Instant::now());
+    }
 }
 
 /// A call has the time of its handler, and that of the final write from then on. It adds one to the cart.
 #[derive(Debug)]
 struct Cart {
     database: Arc<Database>,
+    pool: ServerHandle<Pool>,
     write: Duration,
     items: u32,
 }
@@ -43,6 +64,9 @@ impl AsyncServer for Cart {
     }
 
     async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
+        if self.pool.call(&()).await.is_err() {
+            return;
+        }
         let _connection = self.database.connections.acquire().await;
         cx.sleep(self.write).await;
         self.database.saved.fetch_add(self.items, Relaxed);
@@ -59,14 +83,23 @@ async fn start(
     connections: usize,
 ) -> Outcome<(LocalCluster, Keyed<Cart>, Arc<Database>)> {
     let cluster = cluster(simulation, 2).await?;
-    let database = Arc::new(Database { connections: Semaphore::new(connections), saved: 0.into() });
+    let database = Arc::new(Database {
+        connections: Semaphore::new(connections),
+        saved: 0.into(),
+        pool_closed_at: OnceLock::new(),
+    });
     let mut hosts = Vec::new();
     for index in 0..2 {
         let leases =
             cluster.node(index).leases(LeaseOptions::new(&[cluster.node(0).name()])).await?;
         let database = Arc::clone(&database);
-        let create =
-            move |_| Cart { database: Arc::clone(&database), write: Duration::ZERO, items: 0 };
+        let pool = cluster.node(index).start_async_server(Pool(Arc::clone(&database))).await?;
+        let create = move |_| Cart {
+            database: Arc::clone(&database),
+            pool: pool.clone(),
+            write: Duration::ZERO,
+            items: 0,
+        };
         hosts.push(Keyed::start(&leases, kind(), create).await?);
     }
     pass(20 * SECOND).await;
@@ -101,7 +134,7 @@ fn a_shutdown_saves_all_servers_on_a_healthy_database() {
 
 #[test]
 fn a_slow_write_or_a_long_poll_is_not_killed_and_holds_up_no_other_key() {
-    let slow_calls = [(Duration::ZERO, 8 * SECOND), (9 * SECOND, Duration::ZERO)];
+    let slow_calls = [(Duration::ZERO, 5 * SECOND), (6 * SECOND, Duration::ZERO)];
     for (slow, drains) in slow_calls.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         Sweep::new(0..2).once().run(async |simulation| -> Outcome {
             let (cluster, carts, database) = start(&simulation, 1_000).await?;
@@ -126,6 +159,35 @@ fn a_slow_write_or_a_long_poll_is_not_killed_and_holds_up_no_other_key() {
 
             cluster.node(0).shutdown().await;
             assert_eq!(database.saved.load(Relaxed), 20 + calls?);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_hang_under_load_fails_no_call_and_delays_no_save_beyond_ten_seconds() {
+    for hang in [(Duration::ZERO, 60 * MINUTE), (60 * MINUTE, Duration::ZERO)] {
+        Sweep::new(0..2).once().run(async |simulation| -> Outcome {
+            let (cluster, carts, database) = start(&simulation, 1_000).await?;
+            let patient = carts.clone().with_timeout(15 * SECOND);
+            let hung =
+                (0..20).map(async |number| patient.call(&format!("hung {number}"), &hang).await);
+            let stop = async {
+                pass(SECOND).await;
+                let began = Instant::now();
+                cluster.node(1).shutdown().await;
+                began
+            };
+            let (_, calls, began) = tokio::join!(
+                futures_util::future::join_all(hung),
+                call_steadily(&carts, 20 * SECOND),
+                stop
+            );
+            assert!(*database.pool_closed_at.get().unwrap() - began < 10 * SECOND);
+            assert!(cluster.node(1).shutdown_report().unwrap().killed_keyed_servers > 0);
+
+            cluster.node(0).shutdown().await;
+            assert_eq!(database.saved.load(Relaxed), calls?);
             Ok(())
         });
     }

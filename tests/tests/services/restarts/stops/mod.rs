@@ -1,5 +1,6 @@
 //! A graceful stop saves all that can be saved, and reports the rest.
 
+mod backlogs;
 mod handover;
 mod output;
 mod scene;

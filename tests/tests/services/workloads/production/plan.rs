@@ -73,7 +73,6 @@ impl Plan {
         let is_grace_sized = pick(&[0, 1]) == 1;
         let grace = STOP_TIMEOUT + if is_grace_sized { time_for_all } else { Duration::ZERO };
         shape.options = shape.options.grace(grace).idle(60 * SECOND + 3 * time_for_all);
-        shape.options = shape.options.restart_for_timers();
         let spike_callers = Callers {
             cancel_after: ms(pick(&[2_000, 60_000])),
             retries: pick(&[0, 0, 1]) as usize,

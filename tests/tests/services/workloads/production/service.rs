@@ -213,7 +213,9 @@ impl Service {
 
     pub(super) async fn drain(&self, host: usize) {
         let node = self.state().machines[&name(CLIENT).id()].0.clone();
-        assert!(node.drain(name(host).id(), &self.shape.options, 3_600 * SECOND).await.unwrap());
+        let killed = self.counts(host).killed();
+        let result = node.drain(name(host).id(), &self.shape.options, 3_600 * SECOND).await;
+        assert_eq!(result.ok(), (self.counts(host).killed() == killed).then_some(true));
     }
 
     /// Drops the handles, to break the reference cycle between the nodes and this service.

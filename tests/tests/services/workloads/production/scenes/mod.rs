@@ -65,11 +65,11 @@ fn slow_database() -> Shape {
 
 #[test]
 #[ignore = "long tier"]
-fn timers_survive_a_rolling_restart_only_with_restart_for_timers() {
+fn timers_survive_a_rolling_restart_unless_they_are_dropped() {
     for is_requested in [true, false] {
         let mut shape = Shape::new(tier::pick(12, 900), Store::pooled(1, ms(20)));
-        if is_requested {
-            shape.options = shape.options.restart_for_timers();
+        if !is_requested {
+            shape.options = shape.options.drop_timers();
         }
 
         run(&shape, async |service| {

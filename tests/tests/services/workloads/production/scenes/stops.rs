@@ -51,7 +51,9 @@ fn a_shutdown_that_is_too_short_saves_what_it_can_and_counts_the_rest() {
 #[test]
 #[ignore = "long tier"]
 fn a_shutdown_that_is_too_short_fails_no_nested_call_of_another_host() {
-    run(&slow_database(), async |service| {
+    let mut shape = slow_database();
+    shape.options = shape.options.grace(3 * SECOND);
+    run(&shape, async |service| {
         deposit(service).await?;
 
         let chain = |random| (random % 1_000, Request::Forward(1_000 + hash(random) % 1_000));
@@ -94,21 +96,27 @@ fn no_final_write_is_lost_if_some_keys_have_a_faster_store() {
 #[test]
 #[ignore = "long tier"]
 fn hung_final_writes_are_aborted_and_block_neither_a_drain_nor_a_shutdown() {
-    for percent in [2, 33, 100] {
-        run(&Shape::new(3_000, DATABASE), async |service| {
+    // The grace period, and the limits of the drain and the shutdown.
+    let limits = [(Some(3 * SECOND), MINUTE, 4 * SECOND), (None, 2 * MINUTE, 18 * SECOND)];
+    for (percent, (grace, drain, shutdown)) in
+        [2, 33, 100].into_iter().flat_map(|it| limits.map(|all| (it, all)))
+    {
+        let mut shape = Shape::new(3_000, DATABASE);
+        shape.options = grace.into_iter().fold(shape.options, |it, grace| it.grace(grace));
+        run(&shape, async |service| {
             deposit(service).await?;
 
             service.state().outage = Some(Outage { percent, stall: 1_000 * MINUTE });
             let began = Instant::now();
             service.drain(2).await;
-            ensure(began.elapsed() < MINUTE, format!("the drain took {:?}", began.elapsed()))?;
+            ensure(began.elapsed() < drain, format!("the drain took {:?}", began.elapsed()))?;
             let lost = service.state().lost_writes as u64;
             // The drained host has about 1,000 keys, so each percent is about ten writes.
             ensure(lost <= 11 * percent + 10, format!("{lost} writes were lost"))?;
 
             let began = Instant::now();
             service.simulation.stop(name(1).id()).await;
-            ensure(began.elapsed() < 4 * SECOND, format!("the shutdown took {:?}", began.elapsed()))
+            ensure(began.elapsed() < shutdown, format!("the shutdown took {:?}", began.elapsed()))
         });
     }
 }
