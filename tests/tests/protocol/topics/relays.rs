@@ -60,8 +60,11 @@ fn relayed_syncs(world: &mut World) -> Rc<Cell<usize>> {
 fn subscribe_and_publish_from_all(world: &mut World, trial: &Trial, pause: u32) -> (usize, usize) {
     trial.spawn_subscriber(world, 2, Topic(2));
 
-    let is_confirmed = |_: &World| trial.ledger().subscribers.values().all(|it| it.since.is_some());
-    world.run_for(SECOND / 100);
+    // The simulator may delay the subscriber's start, and the ledger has no entry for it until then.
+    let is_confirmed = |_: &World| {
+        let ledger = trial.ledger();
+        ledger.subscribers.values().any(|it| it.topic.as_str() == "topic 2" && it.since.is_some())
+    };
     assert!(world.run_until(is_confirmed, SECOND));
     world.run_for(pause * SECOND);
 
