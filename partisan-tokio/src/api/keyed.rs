@@ -292,7 +292,7 @@ impl<P: Protocol> Keyed<P> {
         let is_delayed =
             |to| to != node.id() && node.driver.published.load().routes.delays_calls(to);
         if let Some((direct, handle)) = cached.filter(|(call, _)| !is_delayed(call.server.node)) {
-            let options = CallOptions { timeout: Some(timeout), lane: handle.reference().lane() };
+            let options = CallOptions::from(timeout).or_lane(handle.reference().lane());
             let outcome = match direct.is_nested {
                 true => Box::pin(handle.call_nested(call, options)).await,
                 false => handle.call_untraced(call, options).await,

@@ -212,7 +212,8 @@ impl Node {
         self.budget.spend().await;
         let payload = write_whole(argument).map_err(RequestError::Encode)?;
         let server = function(node, name)?;
-        let CallOptions { timeout, lane } = options.into();
+        let options = options.into();
+        let (timeout, lane) = (options.timeout, options.lane());
         let own = &self.driver.own;
         self.in_order().await;
         own.gone().map_or(Ok(()), Err)?;

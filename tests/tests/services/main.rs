@@ -3,6 +3,7 @@
 //! `workloads` has the large tests that combine features, and describes their variables.
 //! `ledger`, `memory`, `plans` and `support` are shared by the tests.
 
+mod accepted;
 mod backpressure;
 mod broadcast;
 mod calls;

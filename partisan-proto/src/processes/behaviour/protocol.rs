@@ -64,9 +64,6 @@ impl<'a> arbitrary::Arbitrary<'a> for Never {
 /// lane for all messages to the server. It is a plain value that you can store, compare and send to
 /// other processes.
 ///
-/// On tokio, a handle's `call_with` and `send_request` take their lane from their options instead,
-/// so they can overtake earlier casts. Pass `handle.options().timeout(..)` to keep this lane.
-///
 /// The channel is encoded as a number. A decoded reference uses it only if this node and the
 /// server's node have the same channels up to that number, and uses `default` otherwise. To choose
 /// a channel of this node instead, call [`ServerRef::on`].

@@ -163,7 +163,7 @@ impl<P: Protocol> ServerHandle<P> {
     #[must_use]
     pub fn options(&self) -> CallOptions {
         let options = self.timeout.map_or_else(CallOptions::default, CallOptions::from);
-        CallOptions { lane: self.server.routed_lane(), ..options }
+        options.or_lane(self.server.routed_lane())
     }
 
     /// Calls the server and waits for the reply, up to the [handle's timeout](Self::with_timeout)
@@ -186,9 +186,7 @@ impl<P: Protocol> ServerHandle<P> {
 
     /// Like [`ServerHandle::call`], with options for this call.
     ///
-    /// **`options` replaces the handle's channel and ordering key, even if it is only a
-    /// `Duration`,** so the call can overtake earlier casts. To change only the timeout, pass
-    /// `handle.options().timeout(..)`.
+    /// The call keeps the handle's channel and ordering key, unless `options` sets them.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -198,7 +196,7 @@ impl<P: Protocol> ServerHandle<P> {
         options: impl Into<CallOptions>,
     ) -> Result<P::Reply, RequestError> {
         let method = None;
-        self.call_method(call, options.into(), method).await
+        self.call_method(call, options.into().or_lane(self.server.routed_lane()), method).await
     }
 
     pub(super) async fn call_method(
@@ -247,16 +245,14 @@ impl<P: Protocol> ServerHandle<P> {
                 let owner = driver.own.id.serial;
                 PendingCall::local(Cow::Borrowed(driver), owner, server, payload, options.timeout)
             }
-            None => PendingCall::remote(driver, target, payload, options.timeout, options.lane),
+            None => PendingCall::remote(driver, target, payload, options.timeout, options.lane()),
         };
         decoded(reply_of(poll_fn(|cx| call.poll(cx)).await)?)
     }
 
     /// Sends a call and returns a handle to await the reply later (`gen_server:send_request/2`).
     ///
-    /// **`options` replaces the handle's channel and ordering key, even if it is only a
-    /// `Duration`,** so the call can overtake earlier casts. To change only the timeout, pass
-    /// `handle.options().timeout(..)`.
+    /// The call keeps the handle's channel and ordering key, unless `options` sets them.
     ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.
@@ -266,7 +262,7 @@ impl<P: Protocol> ServerHandle<P> {
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<P::Reply>, RequestError> {
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
-        self.send_call(payload, options.into()).await
+        self.send_call(payload, options.into().or_lane(self.server.routed_lane())).await
     }
 
     /// Like [`Self::call_with`], for a call from the handler of one keyed server to another.

@@ -310,7 +310,7 @@ async fn request_start(
     timeout: Option<Duration>,
 ) -> Result<Started, RequestError> {
     let request = SystemRequest::Start.write().map_err(RequestError::Encode)?;
-    let options = CallOptions { timeout, lane: Lane::default() };
+    let options = CallOptions { timeout, ..CallOptions::default() };
     RequestHandle::send(from, process.into(), request, options, decoded).await?.answer().await
 }
 

@@ -27,17 +27,18 @@ use crate::api::sending::SendOptions;
 use crate::driver::calls::{ClientSpan, ErrorOf};
 
 /// Options for a call. By default the timeout is five seconds, as for `gen_server:call/2`, and the
-/// request uses the default channel without an ordering key. A [`Duration`] converts to options
-/// with that timeout.
+/// request uses the channel and the ordering key of the server's handle. Without a handle, it uses
+/// the default channel and no key. A [`Duration`] converts to options with that timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallOptions {
     pub(crate) timeout: Option<Duration>,
-    pub(crate) lane: Lane,
+    pub(crate) channel: Option<ChannelId>,
+    pub(crate) key: Option<u64>,
 }
 
 impl Default for CallOptions {
     fn default() -> Self {
-        Self { timeout: Some(Duration::from_secs(5)), lane: Lane::default() }
+        Self { timeout: Some(Duration::from_secs(5)), channel: None, key: None }
     }
 }
 
@@ -66,14 +67,14 @@ impl CallOptions {
     /// Sends the request and the reply on this channel.
     #[must_use]
     pub const fn channel(mut self, channel: ChannelId) -> Self {
-        self.lane.channel = channel;
+        self.channel = Some(channel);
         self
     }
 
     /// Sets the ordering key: the request follows all earlier messages to that node with this key.
     #[must_use]
     pub const fn key(mut self, key: u64) -> Self {
-        self.lane.key = Some(key);
+        self.key = Some(key);
         self
     }
 
@@ -82,8 +83,17 @@ impl CallOptions {
     /// replaces the ordering key, and a later [`key`](Self::key) replaces this.
     #[must_use]
     pub const fn unordered(mut self) -> Self {
-        self.lane = Lane::unordered(self.lane.channel);
+        self.key = Lane::unordered(ChannelId::DEFAULT).key;
         self
+    }
+
+    /// Takes from `lane` what these options do not set.
+    pub(crate) fn or_lane(self, lane: Lane) -> Self {
+        Self { channel: self.channel.or(Some(lane.channel)), key: self.key.or(lane.key), ..self }
+    }
+
+    pub(crate) fn lane(self) -> Lane {
+        Lane { channel: self.channel.unwrap_or(ChannelId::DEFAULT), key: self.key }
     }
 }
 

@@ -50,7 +50,7 @@ impl<R> RequestHandle<R> {
         (node, caller): (&Node, &Arc<ProcessState>),
         server: Server,
         payload: Bytes,
-        CallOptions { timeout, lane }: CallOptions,
+        options: CallOptions,
         read: fn(Bytes) -> Result<R, RequestError>,
     ) -> Result<Self, RequestError> {
         let mailbox = match &server {
@@ -60,7 +60,7 @@ impl<R> RequestHandle<R> {
             _ => None,
         };
         let to = (|| server, mailbox.as_ref());
-        Self::send_resolved((node, caller), to, payload, CallOptions { timeout, lane }, read).await
+        Self::send_resolved((node, caller), to, payload, options, read).await
     }
 
     /// Like [`RequestHandle::send`], for a caller that has already looked up a local server's
@@ -69,7 +69,7 @@ impl<R> RequestHandle<R> {
         (node, caller): (&Node, &Arc<ProcessState>),
         (server, mailbox): (impl FnOnce() -> Server, Option<&Arc<MailboxQueue>>),
         payload: Bytes,
-        CallOptions { timeout, lane }: CallOptions,
+        options: CallOptions,
         read: fn(Bytes) -> Result<R, RequestError>,
     ) -> Result<Self, RequestError> {
         node.budget.spend().await;
@@ -81,6 +81,7 @@ impl<R> RequestHandle<R> {
             return Err(caller.gone().map_or(RequestError::Ended, RequestError::from));
         }
 
+        let (timeout, lane) = (options.timeout, options.lane());
         let driver = Arc::clone(&node.driver);
         let owner = caller.id.serial;
         let call = match mailbox.and_then(|mailbox| Some((mailbox.owner?, mailbox))) {

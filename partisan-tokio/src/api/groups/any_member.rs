@@ -167,7 +167,7 @@ impl Node {
             }
 
             let (server, payload, timeout) = call.write(self.id)?;
-            let options = CallOptions { timeout: Some(timeout), lane: call.lane() };
+            let options = CallOptions::from(timeout).or_lane(call.lane());
             let answer = match self.call_untraced(server.into(), payload, options).await {
                 Ok(reply) => Ok(reply),
                 Err(RequestError::Call(error)) => Err(error),

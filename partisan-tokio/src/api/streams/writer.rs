@@ -151,7 +151,8 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<StreamWriter, StreamError> {
         let header = write_whole(header).map_err(StreamError::Header)?;
-        let CallOptions { timeout, lane } = options.into();
+        let options = options.into();
+        let (timeout, lane) = (options.timeout, options.lane());
         let (chunks, source) = mpsc::channel(MAX_QUEUED_CHUNKS);
         let (opened, is_open) = oneshot::channel();
         let (outcome_sender, mut outcome_receiver) = oneshot::channel();

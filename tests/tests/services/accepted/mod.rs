@@ -1,0 +1,3 @@
+//! What a send has accepted arrives, or its sender is told.
+
+mod handles;
