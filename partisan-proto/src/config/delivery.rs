@@ -73,8 +73,8 @@ pub struct DeliveryConfig {
     /// messages of each sender. The receiver rejects further ones, and the sender retransmits them.
     /// Default 1,024.
     pub max_waiting: usize,
-    /// How many identifiers ([`SendReliable::id`](crate::SendReliable::id)) of recently delivered
-    /// messages the node remembers for each sender, 1 to 65,536. Default 256.
+    /// How many idempotency keys ([`SendReliable::id`](crate::SendReliable::id)) the node remembers
+    /// for each sender even if they are old, 1 to 65,536. Default 256.
     pub max_ids: usize,
     /// The maximum number of dependencies of a causal message, 1 to 1,024. The node refuses to
     /// send a message with more, until acknowledgments arrive. Default 1,024.

@@ -240,12 +240,13 @@ pub struct SendReliable {
     /// those that failed. Cannot be combined with a label, which has its own order.
     pub ordered: bool,
     /// An idempotency key that the application chooses, such as a UUID. The receiver delivers only
-    /// the first message of this node with this identifier, and acknowledges the others. This also
+    /// the first message of this node with this key and destination, and acknowledges the others. This also
     /// works across restarts of this node. So the application can send a message again if it does
     /// not know whether it arrived.
     ///
-    /// The receiver remembers the last `delivery.max_ids` identifiers of each sender. It forgets
-    /// them when it restarts, or when it forgets the sender (`delivery.max_senders`).
+    /// The receiving node remembers a key for twice its `delivery.expire_after`, but at most 131,072 of them.
+    /// Beyond that, it remembers the last `delivery.max_ids` keys of each sender that it tracks
+    /// (`delivery.max_senders`). It forgets all keys when it restarts.
     pub id: Option<u128>,
 }
 

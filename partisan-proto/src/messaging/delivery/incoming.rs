@@ -1,9 +1,8 @@
 //! Receiver state for one sender: duplicate detection, reordering and pending acknowledgements.
 
-use alloc::collections::VecDeque;
-
 use bytes::Bytes;
 
+use super::idempotency::Keys;
 use super::receivers::NO_RECEIVER;
 use super::reused_numbers::ContentHashes;
 use crate::interface::Delivery;
@@ -66,9 +65,8 @@ impl EarlyMessage {
 #[derive(Debug, Hash)]
 pub(super) struct Incoming {
     from: Instance,
-    /// The application's identifiers of messages that were delivered here, from any incarnation of
-    /// the node.
-    ids: Ids,
+    /// The last idempotency keys that were delivered here, from any incarnation of the node.
+    pub(super) last_keys: Keys,
     /// The channel of the last relayed message.
     relayed: Option<ChannelId>,
     /// The messages that were delivered, or abandoned by their sender.
@@ -121,7 +119,7 @@ impl Incoming {
     pub(super) fn new(from: Instance) -> Self {
         Self {
             from,
-            ids: Ids::default(),
+            last_keys: Keys::default(),
             relayed: None,
             known: Ranges::default(),
             unreported: Ranges::default(),
@@ -145,7 +143,7 @@ impl Incoming {
     }
 
     /// Records that a message arrived from `from`. A different incarnation resets the state, except
-    /// for the application's identifiers and the pending acknowledgement.
+    /// for the idempotency keys and the pending acknowledgement.
     pub(super) fn begin(&mut self, from: Instance, now: Instant) {
         if Bug::IgnoresIncarnations.is_planted() && self.from != from {
             self.from = from;
@@ -153,8 +151,8 @@ impl Incoming {
         }
         if self.from != from {
             let ack_pending = self.ack_pending;
-            let ids = core::mem::take(&mut self.ids);
-            *self = Self { ack_pending, ids, ..Self::new(from) };
+            let last_keys = core::mem::take(&mut self.last_keys);
+            *self = Self { ack_pending, last_keys, ..Self::new(from) };
         }
         self.first_heard.get_or_insert(now);
         self.last_heard = now;
@@ -310,12 +308,6 @@ impl Incoming {
         first.map(|(sequence, _)| (longest.since, *sequence))
     }
 
-    /// Records the application's identifier of a message to deliver. Returns whether it is new
-    /// among the last `limit` identifiers.
-    pub(super) fn record_id(&mut self, id: Option<u128>, limit: usize) -> bool {
-        id.is_none_or(|id| self.ids.add(id, limit))
-    }
-
     /// Whether a later message of the same ordered stream was already delivered. That happens only
     /// if the sender abandoned this one and told the receiver not to wait for it.
     pub(super) fn is_overtaken(&self, sequence: u64, order: Option<InOrder>) -> bool {
@@ -464,31 +456,6 @@ impl Incoming {
 
         self.ack_pending = !self.unreported.is_empty() || !self.rejected.is_empty();
         Some(Acknowledgement { upto, also, newest })
-    }
-}
-
-/// The most recent application-assigned message identifiers, for deduplication.
-#[derive(Debug, Default, Hash)]
-struct Ids {
-    known: OrderedSet<u128>,
-    /// The oldest first.
-    in_order: VecDeque<u128>,
-}
-
-impl Ids {
-    /// Adds an identifier. Returns whether it is new. If there are more than `limit`, the oldest is
-    /// removed.
-    fn add(&mut self, id: u128, limit: usize) -> bool {
-        if !self.known.insert(id) {
-            return false;
-        }
-        self.in_order.push_back(id);
-        if self.in_order.len() > limit
-            && let Some(oldest) = self.in_order.pop_front()
-        {
-            self.known.remove(&oldest);
-        }
-        true
     }
 }
 

@@ -152,6 +152,7 @@ mod ascending;
 mod causal;
 mod congestion;
 mod expiries;
+mod idempotency;
 mod incoming;
 mod monotonic;
 mod newest;
@@ -178,6 +179,7 @@ use alloc::vec::Vec;
 use core::hash::Hash;
 
 use self::causal::Causal;
+use self::idempotency::Keys;
 use self::incoming::Incoming;
 use self::outgoing::Outgoing;
 use self::reused_numbers::MAX_NUMBER;
@@ -231,6 +233,7 @@ pub(crate) struct Deliveries {
     outgoing: OrderedMap<NodeId, Outgoing>,
     incoming: OrderedMap<NodeId, Incoming>,
     labels: OrderedMap<LabelId, Causal>,
+    recent_keys: Keys,
     /// The receivers whose messages wait for a lane to their first relay.
     blocked: OrderedSet<NodeId>,
     /// The number of unacknowledged messages, summed over all peers like `bytes` and `places`.
@@ -250,6 +253,7 @@ impl Deliveries {
             outgoing: OrderedMap::new(),
             incoming: OrderedMap::new(),
             labels: labels.map(|name| (LabelId::of(name), Causal::default())).collect(),
+            recent_keys: Keys::default(),
             blocked: OrderedSet::new(),
             outstanding: 0,
             bytes: 0,
@@ -417,6 +421,7 @@ impl Deliveries {
         self.outgoing.hash(hasher);
         self.incoming.hash(hasher);
         self.labels.hash(hasher);
+        self.recent_keys.hash(hasher);
         self.blocked.hash(hasher);
     }
 }

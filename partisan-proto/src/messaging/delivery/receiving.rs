@@ -231,19 +231,6 @@ impl Deliveries {
         }
     }
 
-    /// Records the application's identifier of a message. Returns whether no earlier message had
-    /// it.
-    pub(super) fn record_id(
-        &mut self,
-        cx: &mut Context<'_>,
-        from: Instance,
-        id: Option<u128>,
-    ) -> bool {
-        let limit = cx.config.delivery.max_ids;
-        id.is_none()
-            || self.incoming_of(cx, from).is_none_or(|incoming| incoming.record_id(id, limit))
-    }
-
     /// Handles a relayed message or acknowledgement.
     pub(super) fn receive_relayed(
         &mut self,
@@ -291,17 +278,15 @@ impl Deliveries {
             return is_permanent;
         }
 
-        let limit = cx.config.delivery.max_ids;
         // While a causal message was buffered, its sender may have been evicted or have restarted.
-        let incoming = self.incoming.get_mut(&from.node);
-        let mut incoming = incoming.filter(|incoming| incoming.from() == from);
-        if incoming.as_ref().is_some_and(|known| known.is_overtaken(sequence, terms.order)) {
+        let incoming = self.incoming.get(&from.node).filter(|incoming| incoming.from() == from);
+        if incoming.is_some_and(|known| known.is_overtaken(sequence, terms.order)) {
             // Do not acknowledge it, because its sender has abandoned it.
             self.counters.overtaken += 1;
             return false;
         }
 
-        if incoming.as_mut().is_none_or(|known| known.record_id(terms.id, limit)) {
+        if terms.id.is_none_or(|id| self.record_id(cx, &delivery, id)) {
             self.counters.delivered += 1;
             cx.act(Action::Deliver(delivery));
         } else {
@@ -309,7 +294,7 @@ impl Deliveries {
         }
 
         // Messages of an earlier incarnation are not acknowledged.
-        if let Some(incoming) = incoming
+        if let Some(incoming) = self.incoming.get_mut(&from.node).filter(|it| it.from() == from)
             && incoming.delivered(from, sequence)
         {
             incoming.record_in_stream(sequence, terms.order);

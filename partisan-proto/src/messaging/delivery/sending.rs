@@ -91,9 +91,12 @@ impl Deliveries {
         if !cx.has_receiver(&destination) {
             return cx.reply(ticket, Err(CommandError::NoReceiver(from)));
         }
-        if self.record_id(cx, cx.me.instance, id) {
-            let relayed = false;
-            cx.act(Action::Deliver(Delivery { from, channel, relayed, destination, payload }));
+        if id.is_some() {
+            self.incoming_of(cx, cx.me.instance);
+        }
+        let delivery = Delivery { from, channel, relayed: false, destination, payload };
+        if id.is_none_or(|id| self.record_id(cx, &delivery, id)) {
+            cx.act(Action::Deliver(delivery));
         }
         cx.reply(ticket, Ok(Answer::Acknowledged));
     }

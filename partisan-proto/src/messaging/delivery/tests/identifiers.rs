@@ -61,17 +61,32 @@ fn a_restarted_sender_can_safely_repeat_a_message() {
 }
 
 #[test]
-fn the_number_of_remembered_identifiers_is_limited() {
+fn all_recent_identifiers_are_remembered_and_only_the_last_old_ones() {
     let mut config = config();
     config.delivery.max_ids = 2;
     let mut net = Net::mesh(2, &config);
 
-    send_named(&mut net, 1, [(1, 10), (2, 11), (3, 10), (4, 12)]);
-    assert_eq!(delivered(&mut net, 1), [1, 2, 4]);
+    send_named(&mut net, 1, [(1, 10), (2, 11), (3, 12)]);
+    net.run_for(119 * SECOND);
+    send_named(&mut net, 1, [(4, 10), (5, 11), (6, 12)]);
+    assert_eq!(delivered(&mut net, 1), [1, 2, 3]);
 
-    // The oldest identifier was removed for the last one.
-    send_named(&mut net, 1, [(5, 11), (6, 12), (7, 10)]);
-    assert_eq!(delivered(&mut net, 1), [7]);
+    net.run_for(2 * SECOND);
+    send_named(&mut net, 1, [(7, 11), (8, 12), (9, 10)]);
+    assert_eq!(delivered(&mut net, 1), [9]);
+}
+
+#[test]
+fn an_identifier_belongs_to_its_destination() {
+    for to in [0, 1] {
+        let mut net = cluster(2);
+        for (number, name) in [(1, "billing"), (2, "shipping"), (3, "billing")] {
+            let destination = Destination::name(name).unwrap();
+            send(&mut net, 0, SendReliable { destination, ..named(to, (number, 10)) });
+        }
+        net.run_for(SECOND);
+        assert_eq!(delivered(&mut net, to), [1, 2]);
+    }
 }
 
 #[test]
