@@ -84,7 +84,8 @@ impl Endpoint {
     /// connection fails.
     ///
     /// If a member applies backpressure, its copy waits for up to five seconds. The outcome is
-    /// [`ServiceError::Full`] while 4,096 messages or 16 MiB are pending for the group.
+    /// [`ServiceError::Full`] while 4,096 messages or 16 MiB are pending for the group. It is
+    /// [`ServiceError::Node`] if the message is too large for a member's node. Other members may still get it.
     pub fn send_to_group(
         &mut self,
         now: Instant,
@@ -296,6 +297,9 @@ impl Endpoint {
         // itself a member.
         if !matches!(sent, Err(CommandError::QueueFull(_) | CommandError::LaneDown(_))) {
             send.fanout.on_sent(recipient, sent.is_ok());
+            if let Err(error) = &sent {
+                send.fanout.on_error(error);
+            }
         } else if send.fanout.on_full(recipient) {
             return false;
         }
@@ -325,11 +329,12 @@ impl Endpoint {
         }
 
         // `unsent` is `None` if the recipient lookup has not returned, so the send has timed out.
-        let outcome = unsent.map(|_| Box::new(fanout.into_outcome()) as _);
-        if outcome.is_none() {
+        if unsent.is_none() {
             self.requests.forget(ticket);
+            return self.complete(ticket, Err(CallError::Timeout.into()));
         }
-        self.complete(ticket, outcome.ok_or_else(|| CallError::Timeout.into()));
+        let outcome = fanout.into_outcome().map(|outcome| Box::new(outcome) as _);
+        self.complete(ticket, outcome.map_err(ServiceError::from));
     }
 
     /// Forgets a send, frees its share of the group's limits, and ends the process for its receipts.

@@ -95,6 +95,27 @@ fn a_group_message_opens_a_session_on_demand_instead_of_being_relayed() {
 }
 
 #[test]
+fn a_group_message_that_is_too_large_for_a_node_fails() {
+    let mut net = cluster(2, |_, options| options.config.connections.max_frame = 1 << 16);
+    let group = Group::new("room 1").unwrap();
+    let now = net.now();
+    let _member = net[1].listen(now, group.messages::<String>()).unwrap();
+    run_request(&mut net, 0, group.count()).unwrap();
+    net.run_for(SECOND);
+
+    let (now, large) = (net.now(), "x".repeat(1 << 16));
+    for sent in
+        [net[0].send_to_group(now, &group, &large), net[0].offer_to_group(now, &group, &large)]
+    {
+        let error = outcome(&mut net, 0, &sent).unwrap_err();
+        assert!(
+            matches!(error, ServiceError::Node(CommandError::PayloadTooLarge { .. })),
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn members_their_values_and_their_messages_are_typed() {
     let mut net = cluster(2, |_, _| {});
     let group = Group::new("room 1").unwrap();

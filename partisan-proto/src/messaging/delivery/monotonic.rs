@@ -10,7 +10,7 @@ use super::newest::place_of;
 use super::outgoing::Outgoing;
 use super::receivers::is_permanently_missing;
 use super::reused_numbers::hash_content;
-use super::sending::{is_permanent, want_session};
+use super::sending::want_session;
 use crate::interface::{Action, Answer, Context, Delivery, Lane, Routes, Send, Transport};
 use crate::types::ordered::OrderedSet;
 use crate::types::{ChannelId, CommandError, Instance, NodeId};
@@ -112,7 +112,7 @@ impl Deliveries {
 
             match transport.transmit(cx, to, lane, frame) {
                 Ok(connection) => outgoing.newest.sent(place, connection, cx.now),
-                Err(error) if is_permanent(&error) => {
+                Err(error) if error.is_permanent() => {
                     outgoing.newest.remove(place);
                     self.places -= 1;
                     self.counters.expired += 1;

@@ -245,7 +245,7 @@ impl Deliveries {
             Err(CommandError::QueueFull(_) | CommandError::LaneDown(_)) => {
                 congested.insert(lane);
             }
-            Err(error) if is_permanent(&error) => self.complete(cx, to, &[sequence], Some(&error)),
+            Err(error) if error.is_permanent() => self.complete(cx, to, &[sequence], Some(&error)),
             Err(CommandError::Partitioned(_)) => return ControlFlow::Break(()),
             // The node is not connected, so continue only if other messages could be relayed.
             Err(_) if outgoing.can_relay_another(window) => {}
@@ -546,9 +546,4 @@ const fn may_help_to_relay(error: &CommandError) -> bool {
             | CommandError::NotYetConnected(_)
             | CommandError::Disconnected(_)
     )
-}
-
-/// Whether a message can never be sent after this error.
-pub(super) const fn is_permanent(error: &CommandError) -> bool {
-    matches!(error, CommandError::PayloadTooLarge { .. } | CommandError::NoSuchChannel(_))
 }

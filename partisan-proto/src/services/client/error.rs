@@ -14,7 +14,7 @@ pub enum ServiceError {
     /// The name is not valid.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// The node is stopping, has no room for a process, or cannot use the channel.
+    /// The node is stopping, has no room for a process or cannot use the channel, or the message is too large.
     #[error(transparent)]
     Node(#[from] CommandError),
     /// The server of this node did not answer, or a call to [any member](super::AnyMember) of a group

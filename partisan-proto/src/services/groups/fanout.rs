@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{MemberReply, MemberRequest, Recipient, SendOutcome};
 use crate::interface::Routes;
-use crate::types::{Duration, NodeId, ProcessId, ProcessName};
+use crate::types::{CommandError, Duration, NodeId, ProcessId, ProcessName};
 
 /// How long a sender waits for the receipts of an offer, unless it has a deadline of its own.
 #[doc(alias = "offer timeout")]
@@ -17,7 +17,7 @@ pub const OFFER_PATIENCE: Duration = Duration::from_secs(5);
 /// 1. Ask the group server of this node [`Fanout::request`], and pass its reply to
 ///    [`Fanout::on_reply`].
 /// 2. Send each recipient its [`Fanout::copy`], relayed where necessary, and call
-///    [`Fanout::on_sent`]. If there is no room, [`Fanout::on_full`] decides. If there is no session,
+///    [`Fanout::on_sent`], and [`Fanout::on_error`] if it has failed. If there is no room, [`Fanout::on_full`] decides. If there is no session,
 ///    report [`Event::SessionPreferred`](crate::Event::SessionPreferred), and wait for as long as
 ///    [`Fanout::wait_for_session`] says.
 /// 3. While [`Fanout::awaits_receipts`], pass messages to [`Fanout::on_message`], until the
@@ -34,6 +34,8 @@ pub struct Fanout {
     /// The nodes that were sent an offer and owe a receipt.
     awaited: Vec<NodeId>,
     outcome: SendOutcome,
+    /// Why a recipient can never get this message.
+    refusal: Option<CommandError>,
 }
 
 impl Fanout {
@@ -42,7 +44,7 @@ impl Fanout {
     pub fn send(group: &ProcessName, payload: Bytes) -> Self {
         let group = group.clone();
         let outcome = SendOutcome::default();
-        Self { group, payload, offer: None, awaited: Vec::new(), outcome }
+        Self { group, payload, offer: None, awaited: Vec::new(), outcome, refusal: None }
     }
 
     /// Starts an *offer*: a message that skips members with a full mailbox. Each node sends a
@@ -128,6 +130,13 @@ impl Fanout {
         }
     }
 
+    /// Records the error of a copy. If no retry could succeed, it becomes the result of the whole send.
+    pub fn on_error(&mut self, error: &CommandError) {
+        if error.is_permanent() {
+            self.refusal.get_or_insert_with(|| error.clone());
+        }
+    }
+
     /// Handles a receipt. Returns `false` for any other message.
     pub fn on_message(&mut self, from: NodeId, payload: &[u8]) -> bool {
         let is_receipt = self.outcome.on_message(from, payload);
@@ -144,8 +153,10 @@ impl Fanout {
     }
 
     /// Returns the delivery report.
-    #[must_use]
-    pub fn into_outcome(self) -> SendOutcome {
-        self.outcome
+    ///
+    /// # Errors
+    /// A member's node does not accept a message of this size, or on this channel.
+    pub fn into_outcome(self) -> Result<SendOutcome, CommandError> {
+        self.refusal.map_or(Ok(self.outcome), Err)
     }
 }

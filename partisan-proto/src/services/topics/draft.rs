@@ -169,9 +169,7 @@ impl CopyWay {
     pub fn after(self, error: CommandError) -> Result<Self, CommandError> {
         use CommandError::{Disconnected, NotYetConnected, UnknownNode, Unreachable};
         match (self, &error) {
-            (_, CommandError::PayloadTooLarge { .. } | CommandError::NoSuchChannel(_)) => {
-                Err(error)
-            }
+            _ if error.is_permanent() => Err(error),
             (
                 Self::Direct,
                 Disconnected(_) | NotYetConnected(_) | UnknownNode(_) | Unreachable { .. },

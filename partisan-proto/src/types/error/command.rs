@@ -222,6 +222,11 @@ impl CommandError {
     pub const fn lacks_session(&self) -> bool {
         matches!(self, Self::UnknownNode(_) | Self::NotYetConnected(_) | Self::Disconnected(_))
     }
+
+    /// Whether a message can never be sent after this error.
+    pub(crate) const fn is_permanent(&self) -> bool {
+        matches!(self, Self::PayloadTooLarge { .. } | Self::NoSuchChannel(_))
+    }
 }
 
 /// Displays the failure, or "none yet".

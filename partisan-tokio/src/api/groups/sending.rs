@@ -22,7 +22,8 @@ impl Group {
     /// of processes that the message was sent to.
     ///
     /// # Errors
-    /// [`GroupError::Request`]; [`GroupError::Send`] if the message does not serialize.
+    /// [`GroupError::Request`]; [`GroupError::Send`] if the message does not serialize, or is too large
+    /// for a member's node. The members on other nodes may still get it then.
     pub async fn send<T: Serialize + ?Sized + Sync>(
         &self,
         message: &T,
@@ -46,7 +47,7 @@ impl Group {
     /// message, and no more copies are sent.
     ///
     /// # Errors
-    /// [`GroupError::Request`]; [`GroupError::Send`].
+    /// As [`Group::send`].
     pub async fn send_with<T: Serialize + ?Sized + Sync>(
         &self,
         message: &T,
@@ -58,7 +59,7 @@ impl Group {
         }
         let mut fanout = Fanout::send(&self.name, payload);
         self.fan_out(&mut fanout, options).await?;
-        Ok(fanout.into_outcome())
+        Ok(fanout.into_outcome().map_err(SendError::from)?)
     }
 
     /// Sends a message to the members whose mailboxes have capacity, and reports which members were
@@ -94,7 +95,7 @@ impl Group {
         };
         // A timeout is not an error: the outcome reflects the acknowledgments received so far.
         _ = timeout(ack_timeout.saturating_sub(began.elapsed()), receive).await;
-        Ok(fanout.into_outcome())
+        Ok(fanout.into_outcome().map_err(SendError::from)?)
     }
 
     fn write<T: Serialize + ?Sized>(
@@ -137,24 +138,26 @@ impl Group {
             let sends = waiting.iter().map(|to| self.send_when_possible(fanout, to, options));
             // Boxed because this path is rare, and would enlarge the future of every send.
             let results = Box::pin(join_all(sends)).await;
-            for (recipient, is_sent) in waiting.iter().zip(results) {
+            for (recipient, result) in waiting.iter().zip(results) {
                 // `None` means that the recipient left the group, so there is nothing to record.
-                if let Some(is_sent) = is_sent {
-                    fanout.on_sent(recipient, is_sent);
+                let Some(result) = result else { continue };
+                fanout.on_sent(recipient, result.is_ok());
+                if let Err(SendError::Command(error)) = &result {
+                    fanout.on_error(error);
                 }
             }
         }
         Ok(())
     }
 
-    /// Sends one copy under backpressure. Returns whether it was sent, or `None` if the recipient
+    /// Sends one copy under backpressure. Returns `None` if the recipient
     /// left the group in the meantime.
     async fn send_when_possible(
         &self,
         fanout: &Fanout,
         to: &Recipient,
         options: &SendOptions,
-    ) -> Option<bool> {
+    ) -> Option<Result<(), SendError>> {
         let node = self.pubsub.node().ok()?;
         let mut options = options.clone().relay();
 
@@ -169,13 +172,13 @@ impl Group {
         // While the send is blocked, check periodically whether the recipient has left.
         while let Some(query) = fanout.recheck(to) {
             if let Ok(result) = timeout(RECHECK, &mut send).await {
-                return Some(result.is_ok());
+                return Some(result);
             }
             if self.ask(query.into()).await.is_ok_and(|reply| Fanout::has_left(&reply)) {
                 return None;
             }
         }
-        Some(send.await.is_ok())
+        Some(send.await)
     }
 }
 
