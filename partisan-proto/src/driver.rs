@@ -139,6 +139,7 @@ pub mod queues {
     #[doc(hidden)]
     pub use crate::{
         connections::merging::PublicationMerger,
+        messaging::delivery::budget::Budget,
         types::usage::{TimedUsage, USAGE_CHECK_INTERVAL, Usage, Verdict},
     };
     #[doc(inline)]

@@ -37,10 +37,11 @@ pub struct DeliveryConfig {
     /// them only while the driver handles one batch of events.
     #[serde(with = "duration_text")]
     pub acknowledge_after: Duration,
-    /// The maximum number of unacknowledged messages, 1 to 16,777,216. The node refuses to send
-    /// more. Default 65,536.
+    /// The maximum number of unacknowledged messages for one node, 1 to 16,777,216. All nodes share twice
+    /// as many, and each gets at most as many as are still free. Default 65,536.
     pub max_outstanding: usize,
-    /// The maximum total payload size of unacknowledged messages, 1 KiB to 1 TiB. It also bounds
+    /// The maximum total payload size of unacknowledged messages for one node, 1 KiB to 1 TiB. It is
+    /// shared like [`max_outstanding`](Self::max_outstanding). It also bounds
     /// the size of the received messages that [`max_waiting`](Self::max_waiting) counts. Default
     /// 64 MiB.
     pub max_outstanding_bytes: usize,

@@ -54,7 +54,6 @@ pub(super) struct Waiting {
     /// depends on the earlier ones and cannot be stamped until its receiver's incarnation is known.
     /// So one receiver without a session blocks all later messages.
     causal: VecDeque<(Instant, Ticket, SendReliable)>,
-    causal_bytes: usize,
     /// The destinations of dropped messages whose monitors and links fire when their queue is flushed.
     unreported: OrderedMap<NodeId, Losses>,
     /// See [`Node::take_lost_casts`].
@@ -400,28 +399,21 @@ impl Parts<'_> {
         ticket: Ticket,
         send: SendReliable,
     ) {
-        let config = &cx.config.delivery;
         let parts = self.optional.get_or_create(cx);
-        let Waiting { causal, causal_bytes, .. } = &mut parts.waiting;
-        if send.label.is_none() || (causal.is_empty() && !awaits_session(cx, send.to)) {
-            let transport = &mut self.transport;
-            return parts.with_deliveries(transport, |it, via| it.send(cx, via, ticket, send));
+        if send.label.is_none() || (parts.waiting.causal.is_empty() && !awaits_session(cx, send.to))
+        {
+            let (transport, is_reserved) = (&mut self.transport, false);
+            return parts
+                .with_deliveries(transport, |it, via| it.send(cx, via, ticket, send, is_reserved));
         }
 
-        if causal.len() >= config.max_outstanding {
-            let limit = config.max_outstanding;
-            return cx.reply(ticket, Err(CommandError::TooManyOutstanding { limit }));
+        if let Err(error) = parts.deliveries.reserve(cx, &send) {
+            return cx.reply(ticket, Err(error));
         }
-        if *causal_bytes + send.payload.len() > config.max_outstanding_bytes {
-            let limit = config.max_outstanding_bytes;
-            return cx.reply(ticket, Err(CommandError::TooManyOutstandingBytes { limit }));
-        }
-
-        *causal_bytes += send.payload.len();
         if awaits_session(cx, send.to) {
             cx.on_demand(Step::Wanted(send.to));
         }
-        causal.push_back((cx.now, ticket, send));
+        parts.waiting.causal.push_back((cx.now, ticket, send));
     }
 
     fn wait(&mut self, cx: &mut Context<'_>, node: NodeId, entry: Entry, need: Need) {
@@ -531,10 +523,10 @@ impl Parts<'_> {
                 cx.on_demand(Step::Wanted(send.to));
                 return parts.waiting.causal.push_front((since, ticket, send));
             }
-            parts.waiting.causal_bytes -= send.payload.len();
             // The time in this queue counts toward the message's expiry.
             send.expires = send.expires.map(|expires| expires.saturating_sub(cx.now.since(since)));
-            parts.with_deliveries(&mut self.transport, |it, via| it.send(cx, via, ticket, send));
+            let (transport, is_reserved) = (&mut self.transport, true);
+            parts.with_deliveries(transport, |it, via| it.send(cx, via, ticket, send, is_reserved));
         }
     }
 

@@ -1,8 +1,10 @@
 //! Acknowledged messages, which are retransmitted until the receiver acknowledges them.
 
 use bytes::Bytes;
+use partisan_proto::driver::queues::Budget;
 use partisan_proto::types::LabelId;
 use partisan_proto::{Answer, Command, CommandError, SendReliable};
+use tokio::time::{Instant, timeout_at};
 
 use crate::api::Node;
 use crate::driver::reliable::DeliveryHandle;
@@ -37,7 +39,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// If the future is dropped, the message may or may not be sent, because the future first waits
-    /// for capacity in a queue of 256 messages. To send a message without waiting for its outcome,
+    /// for capacity. To send a message without waiting for its outcome,
     /// await [`Node::begin_reliable`], and drop the handle that it returns.
     ///
     /// # Errors
@@ -49,6 +51,7 @@ impl Node {
 
     /// Like [`Node::send_reliable`], but returns as soon as this node has queued the message, so
     /// one task can have many messages in flight. They are sent in the order of these calls.
+    /// It waits while the receiver's share of `delivery.max_outstanding` or `max_outstanding_bytes` is used up.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -72,10 +75,57 @@ impl Node {
     /// This method is cancel safe. If the future is dropped, nothing is sent.
     ///
     /// # Errors
-    /// [`SendError::Stopped`]. The handle reports all other errors, including too many messages in
-    /// flight (`delivery.max_outstanding`, 65,536 by default).
+    /// [`SendError::Stopped`]. [`CommandError::TooManyOutstanding`] or `TooManyOutstandingBytes` if the share is used
+    /// up and the receiver is down, or if no room appears before the message would expire. The handle reports all
+    /// other errors.
     pub async fn begin_reliable(&self, send: SendReliable) -> Result<DeliveryHandle, SendError> {
-        Ok(self.driver.intake.reserve().await?.add(send))
+        {
+            let slot = self.driver.intake.reserve().await?;
+            let fits =
+                !slot.has_line(send.to) && slot.check(&self.config().delivery, &send).is_ok();
+            // A local message is delivered at once, so no limit applies to it.
+            if fits || send.to == self.id {
+                return Ok(slot.add(send));
+            }
+        }
+        Box::pin(self.begin_with_room(send)).await
+    }
+
+    /// Waits for room in the receiver's share, behind earlier senders.
+    async fn begin_with_room(&self, mut send: SendReliable) -> Result<DeliveryHandle, SendError> {
+        let (intake, config) = (&self.driver.intake, &self.config().delivery);
+        let began = Instant::now();
+        let deadline = began + send.expires.unwrap_or(config.expire_after).min(config.expire_after);
+        let place = intake.line_up(send.to);
+        let Ok(_first) = timeout_at(deadline, place.first()).await else {
+            // If this message fits, a larger one ahead of it still waits.
+            let (node, limit) = (send.to, config.max_outstanding_bytes);
+            intake.reserve().await?.check(config, &send)?;
+            return Err(CommandError::TooManyOutstandingBytes { node, limit }.into());
+        };
+
+        loop {
+            // Subscribe first, so that no change after the check is missed.
+            let (room, mut routes) = (intake.room.notified(), self.driver.version.subscribe());
+            let refusal = {
+                let slot = intake.reserve().await?;
+                let Err(refusal) = slot.check(config, &send) else {
+                    send.expires = send.expires.map(|it| it.saturating_sub(began.elapsed()));
+                    return Ok(slot.add(send));
+                };
+                refusal
+            };
+
+            let changed = async {
+                tokio::select! { biased; () = room => {}, _ = routes.changed() => {} }
+            };
+            let size = send.payload.len();
+            let should_wait =
+                Budget::should_wait(config, &self.driver.published.load().routes, send.to, size);
+            if !should_wait || timeout_at(deadline, changed).await.is_err() {
+                return Err(refusal.into());
+            }
+        }
     }
 
     /// Returns the causal history that this node's future messages with this label depend on. The

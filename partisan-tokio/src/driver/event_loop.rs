@@ -45,7 +45,7 @@ use crate::driver::loop_events::HandledFrames;
 use crate::driver::message_tickets::{MessageTickets, ReplySink};
 use crate::driver::on_demand::{CallPlaces, DriverView};
 use crate::driver::processes::{Processes, QueuedOperation, Reservation};
-use crate::driver::reliable::QueuedSend;
+use crate::driver::reliable::{Completed, QueuedSend};
 use crate::driver::status::Status;
 use crate::io::files::writer::Store;
 use crate::io::network::stream::Stream;
@@ -188,6 +188,7 @@ pub(crate) struct EventLoop {
     pub(crate) accepted: u64,
     /// The pending commands that send a message. These never change the membership.
     pub(crate) message_tickets: MessageTickets<ReplySink>,
+    pub(crate) completed: Completed,
     /// All other pending commands from handles.
     pub(crate) tickets: HashMap<Ticket, Reply, BuildIdHasher>,
     pub(crate) next_ticket: u64,
@@ -248,6 +249,7 @@ impl EventLoop {
             dials: HashMap::new(),
             accepted: 0,
             message_tickets: MessageTickets::new(),
+            completed: Completed::default(),
             tickets: HashMap::default(),
             now: Instant::ZERO,
             next_ticket: 0,
@@ -393,7 +395,8 @@ impl EventLoop {
             self.on_event(event, &mut handled);
         }
         for (send, outcome) in work.messages.drain(..) {
-            self.send_message(Command::SendReliable(Box::new(send)), ReplySink::Delivery(outcome));
+            let sink = ReplySink::Delivery(outcome, (send.to, send.payload.len()));
+            self.send_message(Command::SendReliable(Box::new(send)), sink);
         }
         for request in work.requests.drain(..) {
             if self.on_request(request) {
@@ -409,6 +412,7 @@ impl EventLoop {
         self.continue_calls();
         self.continue_stop();
 
+        self.driver.intake.release(&mut self.completed);
         self.processes.complete_barriers();
         self.reservations.clear();
         handled.notify();

@@ -5,7 +5,7 @@ use partisan_proto::{Answer, CommandError};
 use slab::Slab;
 
 use super::event_loop::Reply;
-use crate::driver::reliable::OutcomeSender;
+use crate::driver::reliable::{Charge, Completed, OutcomeSender};
 use crate::types::error::SendError;
 
 /// The first ticket for a message. Other tickets count up from 1 and never reach this range.
@@ -45,15 +45,18 @@ impl<T> MessageTickets<T> {
 #[derive(Debug)]
 pub(crate) enum ReplySink {
     Command(Reply),
-    Delivery(OutcomeSender),
+    Delivery(OutcomeSender, Charge),
 }
 
 impl ReplySink {
-    pub(crate) fn answer(self, result: Result<Answer, CommandError>) {
+    pub(crate) fn answer(self, result: Result<Answer, CommandError>, completed: &mut Completed) {
         match self {
             // The caller may have stopped waiting.
             Self::Command(reply) => drop(reply.send(result)),
-            Self::Delivery(outcome) => outcome.send(result.map(drop).map_err(SendError::from)),
+            Self::Delivery(outcome, charge) => {
+                completed.add(charge);
+                outcome.send(result.map(drop).map_err(SendError::from));
+            }
         }
     }
 }

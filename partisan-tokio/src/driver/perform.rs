@@ -72,7 +72,7 @@ impl EventLoop {
             Action::Reply { ticket, result } => {
                 let sink = self.message_tickets.remove(ticket);
                 match sink.or_else(|| self.tickets.remove(&ticket).map(ReplySink::Command)) {
-                    Some(sink) => sink.answer(result),
+                    Some(sink) => sink.answer(result, &mut self.completed),
                     None => self.on_reply(ticket, result),
                 }
             }

@@ -149,6 +149,7 @@
 //! for a little longer than `expire_after`, so they may expire too.
 
 mod ascending;
+pub(crate) mod budget;
 mod causal;
 mod congestion;
 mod expiries;
@@ -178,6 +179,7 @@ pub(crate) use reused_numbers::hash_payload;
 use alloc::vec::Vec;
 use core::hash::Hash;
 
+use self::budget::Budget;
 use self::causal::Causal;
 use self::idempotency::Keys;
 use self::incoming::Incoming;
@@ -236,9 +238,8 @@ pub(crate) struct Deliveries {
     recent_keys: Keys,
     /// The receivers whose messages wait for a lane to their first relay.
     blocked: OrderedSet<NodeId>,
-    /// The number of unacknowledged messages, summed over all peers like `bytes` and `places`.
-    outstanding: usize,
-    bytes: usize,
+    budget: Budget,
+    /// The places of monotonic channels, summed over all peers.
     places: usize,
     /// The highest sequence number that may have been used for any receiver. New ones start above
     /// it.
@@ -255,8 +256,7 @@ impl Deliveries {
             labels: labels.map(|name| (LabelId::of(name), Causal::default())).collect(),
             recent_keys: Keys::default(),
             blocked: OrderedSet::new(),
-            outstanding: 0,
-            bytes: 0,
+            budget: Budget::default(),
             places: 0,
             used: 0,
             counters: DeliveryCounters::default(),
@@ -410,7 +410,7 @@ impl Deliveries {
     pub(crate) fn counts(&self) -> (usize, usize) {
         let causal: usize = self.labels.values().map(Causal::waiting).sum();
         let ordered: usize = self.incoming.values().map(Incoming::held).sum();
-        (self.outstanding + self.places, causal + ordered)
+        (self.budget.messages() + self.places, causal + ordered)
     }
 
     pub(crate) const fn counters(&self) -> DeliveryCounters {

@@ -22,6 +22,17 @@ use crate::types::{
 use crate::wire::Acknowledgement;
 
 impl Deliveries {
+    /// Keeps room in the budget for a message that must wait before [`Deliveries::send`].
+    pub(crate) fn reserve(
+        &mut self,
+        cx: &Context<'_>,
+        send: &SendReliable,
+    ) -> Result<(), CommandError> {
+        self.budget.check(&cx.config.delivery, send.to, send.payload.len())?;
+        self.budget.add(send.to, send.payload.len());
+        Ok(())
+    }
+
     /// Sends an application message. The command gets its reply when the message is acknowledged or
     /// fails.
     pub(crate) fn send(
@@ -30,8 +41,12 @@ impl Deliveries {
         transport: &mut impl RelayTransport,
         ticket: Ticket,
         send: SendReliable,
+        is_reserved: bool,
     ) {
         let to = send.to;
+        if is_reserved {
+            self.budget.remove(to, 1, send.payload.len());
+        }
         let may_relay = send.relay;
         if let Err(error) = self.check(cx, &send) {
             return cx.reply(ticket, Err(error));
@@ -40,7 +55,7 @@ impl Deliveries {
             return self.deliver_locally(cx, ticket, send);
         }
 
-        let sequence = match self.enqueue(cx, ticket, send) {
+        let sequence = match self.enqueue(cx, ticket, send, is_reserved) {
             Ok(sequence) => sequence,
             Err(error) => return cx.reply(ticket, Err(error)),
         };
@@ -107,15 +122,11 @@ impl Deliveries {
         cx: &mut Context<'_>,
         ticket: Ticket,
         send: SendReliable,
+        is_reserved: bool,
     ) -> Result<u64, CommandError> {
         let config = &cx.config.delivery;
-        let limit = config.max_outstanding;
-        if self.outstanding >= limit {
-            return Err(CommandError::TooManyOutstanding { limit });
-        }
-        let limit = config.max_outstanding_bytes;
-        if self.bytes.saturating_add(send.payload.len()) > limit {
-            return Err(CommandError::TooManyOutstandingBytes { limit });
+        if !is_reserved {
+            self.budget.check(config, send.to, send.payload.len())?;
         }
 
         let lifetime = send.expires.unwrap_or(config.expire_after).min(config.expire_after);
@@ -125,8 +136,7 @@ impl Deliveries {
         };
 
         // Nothing can fail from here on.
-        self.outstanding += 1;
-        self.bytes += send.payload.len();
+        self.budget.add(send.to, send.payload.len());
         self.counters.sent += 1;
         let causal = order.map(|(label, peer)| self.stamp(cx, label, peer));
         let outgoing = self.outgoing.entry(send.to).or_insert_with(|| Outgoing::after(self.used));
@@ -331,14 +341,15 @@ impl Deliveries {
         error: Option<&CommandError>,
     ) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
+        let (mut messages, mut bytes) = (0, 0);
         for sequence in numbers {
             if error.is_some() {
                 outgoing.skip(*sequence, cx.now, &cx.config.delivery);
             }
 
             outgoing.remove(*sequence, |message| {
-                self.outstanding -= 1;
-                self.bytes -= message.payload.len();
+                messages += 1;
+                bytes += message.payload.len();
                 if let Some(stamp) = &message.causal
                     && let Some(causal) = self.labels.get_mut(&stamp.label)
                 {
@@ -354,6 +365,9 @@ impl Deliveries {
                 };
                 cx.reply(message.ticket, result);
             });
+        }
+        if messages > 0 {
+            self.budget.remove(to, messages, bytes);
         }
     }
 

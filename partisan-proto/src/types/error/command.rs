@@ -103,16 +103,24 @@ pub enum CommandError {
         /// The maximum length in bytes.
         limit: usize,
     },
-    /// Too many messages are unacknowledged.
-    #[error("{limit} messages are not acknowledged yet; wait for some of them")]
+    /// Too many messages for this node are unacknowledged.
+    #[error(
+        "node {node} has used its share of {limit} unacknowledged messages; wait for some of them"
+    )]
     TooManyOutstanding {
-        /// The maximum number of messages.
+        /// The receiver.
+        node: NodeId,
+        /// The setting `delivery.max_outstanding`.
         limit: usize,
     },
-    /// Too many bytes are unacknowledged.
-    #[error("{limit} bytes of messages are not acknowledged yet; wait for some of them")]
+    /// Too many bytes for this node are unacknowledged, or the message alone exceeds the limit.
+    #[error(
+        "the message exceeds node {node}'s share of {limit} unacknowledged bytes; wait for earlier ones, or send less"
+    )]
     TooManyOutstandingBytes {
-        /// The maximum number of bytes.
+        /// The receiver.
+        node: NodeId,
+        /// The setting `delivery.max_outstanding_bytes`.
         limit: usize,
     },
     /// Too many messages are pending on monotonic channels, which keep one for each pair of

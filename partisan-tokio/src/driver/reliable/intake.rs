@@ -1,11 +1,16 @@
 //! The queue of outgoing acknowledged messages, from their senders to the event loop.
 
 use std::mem;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use parking_lot::MutexGuard;
-use partisan_proto::SendReliable;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use partisan_proto::config::DeliveryConfig;
+use partisan_proto::driver::mailbox::Load;
+use partisan_proto::driver::queues::Budget;
+use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::{CommandError, NodeId, SendReliable};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::coop;
 
 use super::outcome::{DeliveryHandle, OutcomeSender, Outcomes};
@@ -22,12 +27,33 @@ const MAX_PERMITS: usize = 4;
 /// A message, and where its outcome goes.
 pub(crate) type QueuedSend = (SendReliable, OutcomeSender);
 
-/// A bounded queue that the event loop empties in one step.
+/// The receiver and the size with which a message counts in the [`Budget`].
+pub(crate) type Charge = (NodeId, usize);
+
+/// The messages that got their outcomes in one turn of the event loop, which frees their room at once.
+#[derive(Debug, Default)]
+pub(crate) struct Completed(Vec<(NodeId, Load)>);
+
+impl Completed {
+    pub(crate) fn add(&mut self, (to, bytes): Charge) {
+        match self.0.last_mut() {
+            Some((last, load)) if *last == to => {
+                load.messages += 1;
+                load.bytes += bytes;
+            }
+            _ => self.0.push((to, Load { messages: 1, bytes })),
+        }
+    }
+}
+
+/// A bounded queue that the event loop empties in one step. It admits only what the core's budget will admit too.
 #[derive(Debug)]
 pub(crate) struct Intake {
     state: Mutex<State>,
     /// Applies backpressure to senders, which get their permits in FIFO order.
     capacity: Semaphore,
+    /// Wakes the first sender of each line when the budget has more room.
+    pub(crate) room: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -36,14 +62,67 @@ struct State {
     /// How many permits have been taken for `messages`. Any sender may use their capacity.
     permits_taken: usize,
     outcomes: Outcomes,
+    /// The messages from their admission to their outcome.
+    budget: Budget,
+    /// The senders that wait for room in the budget, by receiver.
+    lines: OrderedMap<NodeId, Line>,
     /// The event loop's waker, while it waits for a message.
     event_loop: Option<Waker>,
     closed: bool,
 }
 
+/// A fair lock, which the first sender in the line holds.
+type Line = Arc<tokio::sync::Mutex<()>>;
+
+/// A sender's place in the line for a receiver. The last one removes the line.
+pub(crate) struct Place<'a> {
+    intake: &'a Intake,
+    to: NodeId,
+    line: Option<Line>,
+}
+
+impl Place<'_> {
+    /// Waits until the earlier senders have left the line.
+    pub(crate) async fn first(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        Some(self.line.as_ref()?.lock().await)
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut state = self.intake.state.lock();
+        self.line = None;
+        if state.lines.get(&self.to).is_some_and(|line| Arc::strong_count(line) == 1) {
+            state.lines.remove(&self.to);
+        }
+    }
+}
+
 impl Intake {
     pub(crate) fn new() -> Self {
-        Self { state: Mutex::default(), capacity: Semaphore::new(MAX_PERMITS) }
+        Self { state: Mutex::default(), capacity: Semaphore::new(MAX_PERMITS), room: Notify::new() }
+    }
+
+    pub(crate) fn line_up(&self, to: NodeId) -> Place<'_> {
+        let line = Arc::clone(self.state.lock().lines.entry(to).or_default());
+        Place { intake: self, to, line: Some(line) }
+    }
+
+    /// Frees the room of these messages in the budget.
+    pub(crate) fn release(&self, completed: &mut Completed) {
+        if completed.0.is_empty() {
+            return;
+        }
+        let mut state = self.state.lock();
+        completed
+            .0
+            .drain(..)
+            .for_each(|(to, load)| state.budget.remove(to, load.messages, load.bytes));
+        let has_lines = !state.lines.is_empty();
+        drop(state);
+        if has_lines {
+            self.room.notify_waiters();
+        }
     }
 
     /// Waits for capacity for one message. Cancel safe.
@@ -104,6 +183,7 @@ impl Intake {
         let closed = State { closed: true, ..State::default() };
         let waiting = mem::replace(&mut *self.state.lock(), closed);
         self.capacity.close();
+        self.room.notify_waiters();
         drop(waiting);
     }
 }
@@ -112,10 +192,26 @@ impl Intake {
 pub(crate) struct Reserved<'a>(MutexGuard<'a, State>);
 
 impl Reserved<'_> {
+    /// Whether other senders wait for this receiver.
+    #[inline]
+    pub(crate) fn has_line(&self, to: NodeId) -> bool {
+        self.0.lines.contains_key(&to)
+    }
+
+    #[inline]
+    pub(crate) fn check(
+        &self,
+        config: &DeliveryConfig,
+        send: &SendReliable,
+    ) -> Result<(), CommandError> {
+        self.0.budget.check(config, send.to, send.payload.len())
+    }
+
     #[inline]
     pub(crate) fn add(self, send: SendReliable) -> DeliveryHandle {
         let mut state = self.0;
         let (sender, handle) = state.outcomes.open();
+        state.budget.add(send.to, send.payload.len());
         state.messages.push((send, sender));
 
         let event_loop = state.event_loop.take();
@@ -132,7 +228,6 @@ mod tests {
     use std::pin::pin;
 
     use futures_util::FutureExt;
-    use partisan_proto::NodeId;
 
     use super::*;
 

@@ -130,7 +130,7 @@ mod tests {
     fn each_handle_reports_the_outcome_of_its_own_message() {
         let expected = |number: usize| match number % 3 {
             0 => Ok(()),
-            1 => Err(CommandError::TooManyOutstanding { limit: number }.into()),
+            1 => Err(CommandError::KeyTooLong { bytes: number, limit: 0 }.into()),
             _ => Err(SendError::Stopped),
         };
         let mut outcomes = Outcomes::default();

@@ -80,7 +80,7 @@ fn backlog() -> (Environment, Deliveries, FullLanes) {
         let channel = ChannelId::DEFAULT;
         let key = Some(number);
         let message = SendReliable { key, relay: true, ..SendReliable::new(to, "waits") };
-        deliveries.send(&mut node.context(), &mut lanes, Ticket(number), message);
+        deliveries.send(&mut node.context(), &mut lanes, Ticket(number), message, false);
         let destination = Destination::Inbox;
         let payload = Bytes::new();
         let newest = Send { to, channel, key, destination, relay: false, payload };
@@ -116,7 +116,13 @@ fn relayed_backlog() -> (Environment, Deliveries) {
     for number in 0..20 {
         let to = id(2 + number as usize % 2);
         let message = SendReliable { relay: true, ..SendReliable::new(to, "waits") };
-        deliveries.send(&mut node.context(), &mut FullLanes::default(), Ticket(number), message);
+        deliveries.send(
+            &mut node.context(),
+            &mut FullLanes::default(),
+            Ticket(number),
+            message,
+            false,
+        );
     }
     (node, deliveries)
 }
@@ -175,7 +181,7 @@ fn queued_causal_dependencies_move_to_the_new_incarnation() {
         }
         let message =
             SendReliable { key: Some(number), label, ..SendReliable::new(id(1), "waits") };
-        deliveries.send(cx, &mut lanes, Ticket(number), message);
+        deliveries.send(cx, &mut lanes, Ticket(number), message, false);
     }
 
     lanes.origins.clear();

@@ -383,7 +383,10 @@ fn the_number_of_outstanding_messages_is_limited() {
     for number in 1..=3 {
         send(&mut net, 0, message(1, number));
     }
-    assert_eq!(replies(&mut net), [Err(CommandError::TooManyOutstanding { limit: 2 })]);
+    assert_eq!(
+        replies(&mut net),
+        [Err(CommandError::TooManyOutstanding { node: message(1, 0).to, limit: 2 })]
+    );
 
     net.run_for(SECOND);
     assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 2]);
