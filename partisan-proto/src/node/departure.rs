@@ -53,6 +53,8 @@ pub(super) struct Departure {
     has_explicit_grace: bool,
     /// The shards that need the node's other processes.
     serving: OrderedSet<Serial>,
+    /// How many servers were killed because they blocked their shards, plus those shards.
+    killed: usize,
     /// [`Command::Leave`] and the commands that must follow it.
     commands: Vec<(Ticket, Command)>,
     /// The topic server, while it has publications that must be sent first.
@@ -72,6 +74,12 @@ impl Node {
     pub fn is_handing_over(&self) -> bool {
         let phase = self.optional.get().and_then(|parts| parts.departure.phase);
         matches!(phase, Some(Phase::Shards { .. }))
+    }
+
+    /// A count that falls as a handover makes progress. The exits of a killed server and its shard do not lower it.
+    pub(crate) fn processes_to_hand_over(&self) -> usize {
+        let killed = self.optional.get().map_or(0, |parts| parts.departure.killed);
+        self.process_counts().processes + killed
     }
 
     /// Whether a shard that is being handed over still needs the node's other processes.
@@ -96,12 +104,13 @@ impl Departure {
             is_final,
             has_explicit_grace,
             serving,
+            killed,
             commands,
             publisher,
         } = self;
         publisher.iter().for_each(|server| server.hash(hasher));
         if phase.is_some() || *is_final {
-            (phase, unconfirmed, asked, is_final, has_explicit_grace, serving).hash(hasher);
+            (phase, unconfirmed, asked, is_final, has_explicit_grace, serving, killed).hash(hasher);
             commands.iter().for_each(|(ticket, _)| ticket.hash(hasher));
         }
     }
@@ -167,6 +176,7 @@ impl Parts<'_> {
         match news {
             Handover::Confirmed => _ = departure.unconfirmed.remove(&timer.owner),
             Handover::ExplicitGrace => departure.has_explicit_grace = true,
+            Handover::Killed(count) => departure.killed += count,
             Handover::Serving(true) => _ = departure.serving.insert(timer.owner),
             Handover::Serving(false) => _ = departure.serving.remove(&timer.owner),
         }

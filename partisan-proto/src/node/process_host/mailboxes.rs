@@ -485,6 +485,10 @@ impl Mailboxes {
 }
 
 impl Mailbox {
+    pub(super) fn has_waiting_senders(&self) -> bool {
+        !self.senders.is_empty() || self.admission.has_waiting_peer()
+    }
+
     const fn new(destination: Destination, admission: Admission) -> Self {
         Self {
             destination,

@@ -97,13 +97,18 @@ impl ProcessHost {
         let entry = self.processes.get(&process)?;
         let kind = entry.runner.kind();
         let mut workload = entry.runner.workload();
-        let mut is_full = false;
+        let mut has_waiting_senders = false;
         if kind == ProcessKind::Server {
             let mailbox = self.mailboxes.get(Key::Process(process))?;
             workload.casts += mailbox.admission.load().messages as u32;
-            is_full = !mailbox.admission.has_room();
+            has_waiting_senders = mailbox.has_waiting_senders();
         }
-        Some(Activity { kind, handler: entry.runner.running_handler(), workload, is_full })
+        Some(Activity {
+            kind,
+            handler: entry.runner.running_handler(),
+            workload,
+            has_waiting_senders,
+        })
     }
 
     /// Offers an act to the shutdown in progress. Returns whether that has taken it over.

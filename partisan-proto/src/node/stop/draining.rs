@@ -1,8 +1,8 @@
 //! Waits for the running handlers and the queued casts, while all processes still run.
 //!
 //! A handler may cast to the next server, so the wait has several *passes*. Each waits for the servers that were
-//! busy when it began, but only while their backlogs shrink. A full mailbox counts as growing, because its senders only
-//! wait. So an endless sender holds nobody up.
+//! busy when it began, but only while their backlogs shrink. A backlog counts as growing while senders wait
+//! for room. So an endless sender holds nobody up.
 
 use alloc::vec::Vec;
 
@@ -10,7 +10,7 @@ use crate::processes::host::{Activity, ProcessKind};
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant, Serial};
 
-/// How many passes may find neither a new server nor fewer casts. It bounds the wait for casts in a cycle.
+/// How many passes may find no progress. It bounds the wait for casts in a cycle, and for steady casts to many servers.
 const MAX_REPEATS: u8 = 4;
 
 #[derive(Debug)]
@@ -19,9 +19,9 @@ pub(super) struct Draining {
     timeout: Duration,
     has_begun: bool,
     repeats: u8,
-    /// The servers that earlier passes have waited for, and the fewest casts with which one began.
+    /// The servers that earlier passes have waited for, and the fewest casts with which one began, and when.
     seen: OrderedSet<Serial>,
-    fewest_casts: u64,
+    fewest_casts: (u64, Instant),
     awaited: Vec<Awaited>,
     /// Whether work has finished in this pass, which may have caused new work.
     has_finished_work: bool,
@@ -43,7 +43,7 @@ impl Draining {
             has_begun: false,
             repeats: 0,
             seen: OrderedSet::new(),
-            fewest_casts: u64::MAX,
+            fewest_casts: (u64::MAX, Instant::ZERO),
             awaited: Vec::new(),
             has_finished_work: true,
             stalled: OrderedSet::new(),
@@ -72,7 +72,7 @@ impl Draining {
                     self.begin_pass(now, all);
                 }
             }
-            self.count_pass();
+            self.count_pass(now);
         }
         has_functions || !self.awaited.is_empty()
     }
@@ -89,18 +89,23 @@ impl Draining {
         }
     }
 
-    fn count_pass(&mut self) {
+    fn count_pass(&mut self, now: Instant) {
         let seen = self.seen.len();
         self.seen.extend(self.awaited.iter().map(|it| it.process));
         let casts = self.awaited.iter().map(|it| u64::from(it.at_start.workload.casts)).sum();
-        self.repeats += u8::from(self.seen.len() == seen && casts >= self.fewest_casts);
-        self.fewest_casts = self.fewest_casts.min(casts);
+        let (fewest, since) = self.fewest_casts;
+        if casts < fewest {
+            self.fewest_casts = (casts, now);
+        } else if self.seen.len() == seen || casts > fewest && now.since(since) >= self.timeout {
+            // Casts that move on to a new server are progress. If they keep becoming more, they come from outside.
+            self.repeats += 1;
+        }
         self.has_begun = true;
     }
 
     fn check_awaited(&mut self, now: Instant, activity: impl Fn(Serial) -> Option<Activity>) {
         self.awaited.retain_mut(|Awaited { process, at_start, shortest }| {
-            let Activity { handler, workload, is_full, .. } =
+            let Activity { handler, workload, has_waiting_senders, .. } =
                 activity(*process).unwrap_or_default();
             if workload.backlog() < shortest.0 {
                 *shortest = (workload.backlog(), now);
@@ -110,12 +115,12 @@ impl Draining {
             let handled = workload.handled.wrapping_sub(before.handled);
             let shrunk = before.backlog().saturating_sub(workload.backlog());
             let is_draining = before.casts > 0
-                && !is_full
+                && !has_waiting_senders
                 && workload.casts > 0
                 && handled < before.backlog()
                 && shrunk >= handled.div_ceil(2);
             if !is_draining && (handler.is_none() || handler != at_start.handler) {
-                self.has_finished_work |= shrunk > 0 && !is_full || before.casts == 0;
+                self.has_finished_work |= shrunk > 0 && !has_waiting_senders || before.casts == 0;
                 return false;
             }
 

@@ -34,16 +34,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The times are for the default [`StopLimits`].
 ///
 /// 1. **Keyed servers** move to other hosts. The next step begins once none has exited for 3 s and each shard has
-///    stopped serving 3 s ago, or has had no calls. It begins after 12 s at the latest, unless the application has set
+///    stopped serving 3 s ago, or has only servers that were busy for 3 s before. It begins after 12 s at the latest, unless the application has set
 ///    their grace period.
 /// 2. **Handlers and queued casts** finish, while all processes still run. The node spawns no more of them. It waits
-///    for a server while its backlog shrinks and its mailbox is not full, and 2.5 s for a handler or a function. It
-///    follows casts from server to server, until they have returned four times without becoming fewer.
+///    for a server while its backlog shrinks and no sender waits for room, and 2.5 s for a handler or a function. It
+///    follows casts from server to server, until they have returned four times without becoming fewer, or have
+///    been more than before for 2.5 s.
 /// 3. **Processes** stop. A server handles its mailbox and runs `terminate`. Any other process gets an exit signal
 ///    if it traps exits. Otherwise an actor exits after its running handler, and a task is canceled. A supervisor
 ///    stops its children in reverse order, and a process from `spawn_link` stops after its parent. Nobody waits for
-///    one that has made no progress for 5 s, or for its `Shutdown` timeout if that is longer and it is saving. A
-///    link does not pass `Shutdown` or `Killed` on to a process that does not trap exits.
+///    one that has made no progress for 5 s, or for its `Shutdown` timeout if that is longer and it is saving. Nor
+///    for a server that senders are flooding, unless it traps exits. A link does not pass `Shutdown` or `Killed` on to a process that does not trap exits.
 /// 4. **The library's servers** exit, within 5 s. Until then they have renewed and released leases.
 /// 5. **The node's output** is sent and acknowledged, unless it has not shrunk for 5 s.
 /// 6. **The goodbye** ends the sessions. A node that retires leaves its cluster before that.
@@ -296,7 +297,7 @@ impl Stop {
         self.phase = match &mut self.phase {
             Phase::Keyed(servers) => {
                 let is_explicit = node.has_explicit_handover();
-                let stalled_for = servers.stalled_for(now, [node.process_counts().processes]);
+                let stalled_for = servers.stalled_for(now, [node.processes_to_hand_over()]);
                 let is_slow = stalled_for >= HANDOVER_GRACE && !node.has_serving_shards()
                     || now >= self.schedule.close_by();
                 if node.is_handing_over() && (is_explicit || !is_slow) {
@@ -445,7 +446,8 @@ impl Stop {
             // Children first, so that no exit of a supervisor hides their kills.
             return self.due.extend(self.running.keys().rev().copied().map(Due::Kill));
         }
-        for (process, is_terminating) in self.turns.stuck(now, grace) {
+        let max_busy = schedule.limits.process_grace.min(cuts[3].since(schedule.closed_at));
+        for (process, is_terminating) in self.turns.stuck(now, max_busy) {
             // Those that are more likely to have something to save go later, since the others may have blocked them.
             let is_due = match (view.node().shutdown_signal(process).is_some(), is_terminating) {
                 (false, false) => is_first,

@@ -42,7 +42,7 @@ fn polls(servers: impl Fn(u32) -> [(u32, u32); 2]) -> u32 {
         let (handled, casts) = servers(poll.get())[serial as usize];
         let workload = Workload { handled, casts, ..Workload::default() };
         Some(Activity {
-            is_full: false,
+            has_waiting_senders: false,
             kind: ProcessKind::Server,
             handler: (casts > 0).then_some(handled.into()),
             workload,

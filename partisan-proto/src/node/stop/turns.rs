@@ -60,7 +60,9 @@ impl Turns {
             progress.handler_since = now;
         }
         let has_begun_terminate = workload.is_terminating && !before.workload.is_terminating;
-        if has_begun_terminate || workload.casts < before.workload.casts && !activity.is_full {
+        if has_begun_terminate
+            || workload.casts < before.workload.casts && !activity.has_waiting_senders
+        {
             progress.advanced_at = now;
         }
     }
@@ -93,7 +95,7 @@ impl Turns {
         let may_be_saving =
             activity.workload.is_terminating || activity.kind != ProcessKind::Server;
         let timeout = match view.node().shutdown_signal(process) {
-            None if is_short || activity.is_full && !may_be_saving => Duration::ZERO,
+            None if is_short || activity.has_waiting_senders && !may_be_saving => Duration::ZERO,
             Some(_) if is_short => grace,
             _ if may_be_saving => grace.max(turn.timeout),
             // A little less, so that its siblings have a whole grace period before the first cut.

@@ -40,6 +40,8 @@ pub(crate) enum Handover {
     ExplicitGrace,
     /// Whether the shard needs the node's other processes, because it serves or has served a moment ago.
     Serving(bool),
+    /// This many processes exit because the shard kills the servers that block it.
+    Killed(usize),
 }
 
 impl Handover {

@@ -50,6 +50,7 @@ pub struct Admission {
     state: State,
     /// A connection has timed out waiting for this mailbox, and it has been full ever since.
     is_paused: bool,
+    has_waiting_peer: bool,
     /// How much of [`SYSTEM_RESERVE`] was used since the mailbox last had capacity.
     reserve_used: u8,
     dropped: u64,
@@ -80,6 +81,7 @@ impl Admission {
             load: Load::default(),
             state: State::Open,
             is_paused: false,
+            has_waiting_peer: false,
             reserve_used: 0,
             dropped: 0,
             backpressure: Backpressure::default(),
@@ -123,6 +125,13 @@ impl Admission {
     #[doc(alias = "has_capacity")]
     pub const fn has_room(&self) -> bool {
         self.load.messages < self.max.messages && self.load.bytes < self.max.bytes
+    }
+
+    /// Whether the mailbox has held up a peer since it last had capacity.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_waiting_peer(&self) -> bool {
+        self.has_waiting_peer
     }
 
     /// Whether the mailbox would still be below both of its limits after adding `more`.
@@ -169,6 +178,7 @@ impl Admission {
             return true;
         }
 
+        self.has_waiting_peer = true;
         // Only a peer with flow control can be paused. A plain message blocks its connection
         // instead, until a connection has timed out waiting for this mailbox.
         let waits_for_receiver = matches!(arrival, Arrival::Plain(_)) && !self.is_paused;
@@ -209,6 +219,7 @@ impl Admission {
         self.backpressure.set_overflow(self.overflow(), flow);
         if self.has_room() {
             self.is_paused = false;
+            self.has_waiting_peer = false;
             self.reserve_used = 0;
             self.backpressure.resume(flow);
         }

@@ -66,8 +66,8 @@ pub struct Activity {
     pub handler: Option<u64>,
     /// The work of a server, including its mailbox.
     pub workload: Workload,
-    /// Whether the mailbox of a server is full.
-    pub is_full: bool,
+    /// Whether senders wait for room in the mailbox of a server.
+    pub has_waiting_senders: bool,
 }
 
 /// The work of a server.

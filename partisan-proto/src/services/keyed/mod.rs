@@ -440,14 +440,16 @@ impl KeyedOptions {
     ///
     /// # During a shutdown
     ///
-    /// Each shard keeps serving until its turn to stop, and for up to 5 s until no server has work in progress. In the last 3 s of the grace period, all
-    /// remaining shards stop serving, and new calls wait for the next host. A handler or
-    /// `terminate` can still call keys in shards that are stopping, with four exceptions:
+    /// Each shard keeps serving until its turn to stop, and for up to 5 s until no server has work in progress. After
+    /// 9 s, or 3 s before the end of a grace period that you have set, all remaining shards stop serving, and new calls wait for the next host. A handler or
+    /// `terminate` can still call keys in shards that are stopping, with five exceptions:
     /// - A call made through a spawned task or another process waits for the shard's next host. If
     ///   the handover is waiting for the calling handler, both block until the grace period ends.
     /// - Two servers that call each other from `terminate` block in the same way.
     /// - In the last second of the grace period (or its last third, if that is shorter), a call
     ///   from another node waits for the next host, because it could be killed at the deadline.
+    /// - Once the node has begun to stop its other processes, it starts no server. A call to a key without one then
+    ///   waits for the next host.
     /// - If no other host is left, a call to a shard that has already stopped fails with
     ///   [`KeyedError::NoHost`].
     ///

@@ -356,7 +356,7 @@ impl Shard {
     /// Handles a router's request to find this shard's holder, or to locate the server of a key.
     fn on_request(&mut self, cx: &mut ActorContext<'_>, from: ReplyTo, payload: &[u8]) {
         self.was_asked = true;
-        self.on_asked(cx.now());
+        self.asked_at = cx.now();
         let nested = as_nested(payload);
         let Some(Request::Question(question)) = Request::read(nested.unwrap_or(payload)) else {
             return cx.reply(from, Err(Failure::NotUnderstood));
@@ -376,7 +376,10 @@ impl Shard {
             }
             (Question::Find(_), _) if can_serve => Some(Ok(cx.me())),
             (Question::Locate(key), _) if can_serve => self.locate(cx, key, from, nested.is_some()),
-            _ => Some(Err(KeyedError::NotRunning)),
+            _ => {
+                self.on_refused(cx.now());
+                Some(Err(KeyedError::NotRunning))
+            }
         };
         if let Some(found) = found {
             answer(cx, from, &found);

@@ -38,7 +38,7 @@ impl StartOptions {
         self
     }
 
-    /// Traps exit signals, so that `terminate` runs when the parent exits or the node stops.
+    /// Traps exit signals, so that `terminate` runs when the parent exits.
     #[must_use]
     pub fn trap_exit(mut self) -> Self {
         self.spawn = self.spawn.trap_exit();
@@ -118,8 +118,7 @@ impl Node {
     /// # }
     /// ```
     ///
-    /// The server exits when the node stops. If it [traps exits](StartOptions::trap_exit), its
-    /// `terminate` runs first.
+    /// When the node shuts down, the server handles its mailbox, runs `terminate` and exits.
     ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, the server is killed without its

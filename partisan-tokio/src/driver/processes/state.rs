@@ -120,12 +120,12 @@ impl ProcessState {
         let in_step = u32::from(!is_idle && queued == 0 && handler.is_none());
         let casts = casts + queued as u32 + in_step;
         let is_terminating = self.workload.1.load(Ordering::Acquire);
-        let is_full = queued > 0 && self.mailbox.is_full();
+        let has_waiting_senders = queued > 0 && self.mailbox.has_waiting_senders();
         Activity {
             kind,
             handler,
             workload: Workload { handled, casts, calls, is_terminating },
-            is_full,
+            has_waiting_senders,
         }
     }
 

@@ -14,6 +14,8 @@ use crate::types::{Duration, ExitReason, Instant};
 
 /// For how long a shard with a slow server keeps serving its other keys.
 const BLOCKED_SERVING_TIME: Duration = Duration::from_secs(5);
+/// A router that has not asked again for this long has no caller left. It retries at least every 200 ms.
+const MAX_RETRY_GAP: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
@@ -22,10 +24,17 @@ pub(super) struct Shutdown {
     /// When the shard stops serving at the latest, and when it kills its servers.
     serves_until: Instant,
     pub(super) deadline: Instant,
-    /// When a router first asked for it since it last began to drain.
-    asked_since: Option<Instant>,
+    /// The first and the last time in a row that it refused a router, since it last began to drain.
+    refused: Option<(Instant, Instant)>,
     /// Until when the node must keep its other processes running. `None` once it was told to go on.
     needs_node_until: Option<Instant>,
+}
+
+impl Shutdown {
+    /// Since when callers have been waiting for the shard, if any still do.
+    fn awaited_since(&self, now: Instant) -> Option<Instant> {
+        self.refused.filter(|(_, last)| now < *last + MAX_RETRY_GAP).map(|(first, _)| first)
+    }
 }
 
 impl Shard {
@@ -48,13 +57,8 @@ impl Shard {
         let serves_until = now + limits.wait.saturating_sub(STOP_TIMEOUT);
         let deadline = now + limits.kill;
         let needs_node_until = (!self.servers.is_empty()).then_some(now);
-        self.shutdown = Some(Shutdown {
-            began: now,
-            serves_until,
-            deadline,
-            asked_since: None,
-            needs_node_until,
-        });
+        self.shutdown =
+            Some(Shutdown { began: now, serves_until, deadline, refused: None, needs_node_until });
         self.kind.admission.set_shutdown_time(limits.wait);
         if needs_node_until.is_some() {
             Handover::Serving(true).tell(cx);
@@ -98,15 +102,14 @@ impl Shard {
         let is_fresh =
             |slot: &Slot| slot.activity.busy_since().is_none_or(|since| now < since + STOP_TIMEOUT);
         let grace = if self.servers.values().any(is_fresh) { STOP_TIMEOUT } else { Duration::ZERO };
-        shutdown.asked_since = None;
+        shutdown.refused = None;
         shutdown.needs_node_until = shutdown.needs_node_until.map(|_| now + grace);
         self.agenda.add(now + grace, Task::CheckDrain);
     }
 
-    pub(super) fn on_asked(&mut self, now: Instant) {
-        self.asked_at = now;
+    pub(super) fn on_refused(&mut self, now: Instant) {
         if let Some(shutdown) = &mut self.shutdown {
-            shutdown.asked_since.get_or_insert(now);
+            shutdown.refused = Some((shutdown.awaited_since(now).unwrap_or(now), now));
         }
     }
 
@@ -117,9 +120,10 @@ impl Shard {
         let Some(shutdown) = self.shutdown.filter(|_| self.phase == Phase::Draining) else {
             return;
         };
-        let asked_since = shutdown.asked_since.filter(|_| !self.kind.options.has_explicit_grace);
+        let awaited_since =
+            shutdown.awaited_since(now).filter(|_| !self.kind.options.has_explicit_grace);
         let can_serve = now < shutdown.serves_until.min(shutdown.began + BLOCKED_SERVING_TIME);
-        if asked_since.is_some()
+        if awaited_since.is_some()
             && can_serve
             && shutdown.needs_node_until.is_some()
             && self.reopen(cx)
@@ -132,14 +136,19 @@ impl Shard {
             Handover::Serving(false).tell(cx);
         }
         // The callers' default timeout is 5 s. A final write that has only begun with this drain gets more time.
-        if asked_since.is_some_and(|at| now >= at + STOP_TIMEOUT) && !self.kind.counts.is_alone() {
+        if awaited_since.is_some_and(|at| now >= at + STOP_TIMEOUT) && !self.kind.counts.is_alone()
+        {
             let max_busy =
                 STOP_TIMEOUT + shutdown.serves_until.since(shutdown.began).min(STOP_TIMEOUT);
             let is_blocking = |slot: &Slot| {
                 matches!(slot.state, State::Stopping | State::Late)
                     && slot.activity.busy_since().is_some_and(|since| now >= since + max_busy)
             };
-            self.servers_where(is_blocking).into_iter().for_each(|serial| self.abort(cx, serial));
+            let blocking = self.servers_where(is_blocking);
+            if !blocking.is_empty() {
+                Handover::Killed(blocking.len() + 1).tell(cx);
+            }
+            blocking.into_iter().for_each(|serial| self.abort(cx, serial));
         }
         self.agenda.add(now + CHECK_INTERVAL, Task::CheckDrain);
     }

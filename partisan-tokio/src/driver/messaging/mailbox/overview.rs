@@ -63,8 +63,9 @@ impl MailboxQueue {
         )
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        !self.state.lock().admission.has_room()
+    pub(crate) fn has_waiting_senders(&self) -> bool {
+        let state = self.state.lock();
+        state.has_blocked_sender || state.admission.has_waiting_peer()
     }
 
     /// Gives the process a label, unless it has one.

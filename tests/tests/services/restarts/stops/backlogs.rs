@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use partisan_sim::services::Sweep;
 use partisan_tokio::ExitReason;
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol, ServerHandle};
+use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol, ServerHandle, StartOptions};
 use tokio::time::Instant;
 
 use crate::support::{Outcome, SECOND, cluster, ms, pass};
@@ -45,7 +45,7 @@ impl AsyncServer for Stage {
 
 #[test]
 fn casts_reach_the_end_of_a_long_chain() {
-    for (stages, span, casts) in [(12, ms(100), 1), (6, ms(10), 100)] {
+    for (stages, span, casts) in [(12, ms(100), 1), (10, SECOND, 1), (6, ms(10), 100)] {
         Sweep::new(0..1).once().run(async |simulation| -> Outcome {
             let cluster = cluster(&simulation, 1).await?;
             let node = cluster.node(0);
@@ -66,6 +66,50 @@ fn casts_reach_the_end_of_a_long_chain() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn a_full_mailbox_without_a_sender_is_handled_before_the_next_server_stops() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let cluster = cluster(&simulation, 1).await?;
+        let node = cluster.node(0);
+        let saved = Saved::default();
+        let last = Stage { saved: Arc::clone(&saved), ..Stage::default() };
+        let first = Stage { next: Some(node.start_async_server(last).await?), ..Stage::default() };
+        let small = StartOptions::default().mailbox(10, 1 << 20);
+        let first = node.start_server_with(small, first).await?;
+
+        for _ in 0..40 {
+            first.cast(&ms(100)).await;
+        }
+        node.shutdown().await;
+        assert_eq!(saved.lock().unwrap().map(|(_, casts)| casts), Some(40));
+        Ok(())
+    });
+}
+
+#[test]
+fn steady_casts_to_many_servers_delay_a_shutdown_only_briefly() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let cluster = cluster(&simulation, 1).await?;
+        let node = cluster.node(0);
+        let mut servers = Vec::new();
+        for _ in 0..1_000 {
+            servers.push(node.start_async_server(Stage::default()).await?);
+        }
+
+        let load = async {
+            for (number, server) in (0..).zip(&servers) {
+                server.cast(&ms(50)).await;
+                pass(ms(number % 20)).await;
+            }
+        };
+        let stop = async {
+            pass(SECOND).await;
+            tokio::time::timeout(4 * SECOND, node.shutdown()).await
+        };
+        Ok(tokio::join!(load, stop).1?)
+    });
 }
 
 #[test]

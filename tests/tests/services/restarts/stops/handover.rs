@@ -194,6 +194,26 @@ fn a_hang_under_load_fails_no_call_and_delays_no_save_beyond_ten_seconds() {
 }
 
 #[test]
+fn a_caller_that_has_given_up_gets_no_final_write_killed() {
+    Sweep::new(0..2).once().run(async |simulation| -> Outcome {
+        let (cluster, carts, database) = start(&simulation, 1_000).await?;
+        for number in 0..20 {
+            carts.call(&number.to_string(), &(Duration::ZERO, 8 * SECOND)).await?;
+        }
+
+        let hurried = carts.clone().with_timeout(ms(100));
+        let ask = async |number: u32| {
+            pass(ms(3_500)).await;
+            hurried.call(&number.to_string(), &(Duration::ZERO, Duration::ZERO)).await
+        };
+        tokio::join!(cluster.node(1).shutdown(), futures_util::future::join_all((0..20).map(ask)));
+        assert_eq!(cluster.node(1).shutdown_report().unwrap().killed_keyed_servers, 0);
+        assert!(database.saved.load(Relaxed) > 0);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_drain_fails_if_it_has_killed_a_server() {
     Sweep::new(0..1).once().run(async |simulation| -> Outcome {
         let (cluster, carts, _) = start(&simulation, 1_000).await?;
