@@ -49,6 +49,8 @@ pub(crate) struct Functions {
     /// Limits concurrency: a running function holds one permit, or several if its argument is
     /// large. Closed when the node has stopped.
     permits: Arc<Semaphore>,
+    /// The same for the library's functions. A shutdown does not wait for those, because one may stall on a disk.
+    reserved_permits: Arc<Semaphore>,
     max_permits: u64,
     runners: Runners,
     /// Whether remote and local calls to application functions are allowed. Shutdown clears both.
@@ -68,6 +70,7 @@ impl Functions {
             functions: Mutex::default(),
             factories: Mutex::default(),
             permits: Arc::new(Semaphore::new(permits)),
+            reserved_permits: Arc::new(Semaphore::new(permits)),
             max_permits: permits as u64,
             runners: Runners::new(),
             allows_remote: AtomicBool::new(true),
@@ -149,7 +152,8 @@ impl Functions {
         let share =
             (payload.len() as u64).saturating_mul(self.max_permits).div_ceil(MAX_ARGUMENT_BYTES);
         let need = u32::try_from(share.min(self.max_permits).max(1)).unwrap_or(u32::MAX);
-        let permit = Arc::clone(&self.permits).try_acquire_many_owned(need);
+        let permits = if name.is_reserved() { &self.reserved_permits } else { &self.permits };
+        let permit = Arc::clone(permits).try_acquire_many_owned(need);
         let permit = permit.map_err(|_| Failure::Overloaded)?;
 
         self.runners.run(Job {
@@ -182,6 +186,7 @@ impl Functions {
     /// Removes all functions, and drops what they hold.
     pub(crate) fn close(&self) {
         self.permits.close();
+        self.reserved_permits.close();
         self.runners.close();
         let functions = std::mem::take(&mut *self.functions.lock());
         let factories = std::mem::take(&mut *self.factories.lock());
