@@ -7,6 +7,7 @@
 
 mod batch;
 mod certified;
+mod exit;
 mod pipelining;
 mod queue;
 mod read_buffer;
@@ -17,6 +18,7 @@ mod usage_timer;
 mod writer;
 
 pub(crate) use batch::{MIN_SHARED_PAYLOAD, Payload};
+pub(crate) use exit::LastSockets;
 pub(crate) use queue::{Admit, EnqueueError, Outgoing};
 pub(crate) use runs::MAX_QUEUED_RUN_MESSAGES;
 pub(crate) use serve::serve;

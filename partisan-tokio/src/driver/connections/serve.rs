@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
+use super::exit::{Socket, writes_at_exit};
 use super::reader::Reader;
 use super::writer::Writer;
 use super::{Connection, Driver, Phase, certified};
@@ -50,14 +51,17 @@ pub(crate) async fn serve(connection: Arc<Connection>, stream: Stream, driver: A
 
 async fn run_plain_then_encrypted(
     connection: &Arc<Connection>,
-    mut stream: Stream,
+    stream: Stream,
     driver: &Arc<Driver>,
 ) -> Outcome {
     let mut reader = Reader::new(stream.prefers_aligned_reads());
     let mut writer = Writer::default();
-    match run(connection, stream.split(), (&mut reader, &mut writer), driver).await {
-        Outcome::UpgradeToTls => {}
-        ended => return ended,
+    let mut socket = Socket::new(stream, connection, driver);
+    let outcome =
+        run(connection, socket.stream().split(), (&mut reader, &mut writer), driver).await;
+    let stream = socket.into_stream();
+    if !matches!(outcome, Outcome::UpgradeToTls) {
+        return outcome;
     }
 
     let stream = match secure(connection, stream, (&mut reader, &mut writer), driver).await {
@@ -65,7 +69,11 @@ async fn run_plain_then_encrypted(
         Err(ended) => return ended,
     };
 
-    match run(connection, tokio::io::split(stream), (&mut reader, &mut writer), driver).await {
+    let mut socket = Socket::new(stream, connection, driver);
+    let halves = tokio::io::split(socket.stream());
+    let outcome = run(connection, halves, (&mut reader, &mut writer), driver).await;
+    drop(socket.into_stream());
+    match outcome {
         // The peer sent a second hello, inside TLS.
         Outcome::UpgradeToTls => Outcome::Closed(CloseReason::Tls(TlsError::Corrupt)),
         ended => ended,
@@ -119,11 +127,7 @@ impl<W: AsyncWrite + Unpin> Drop for Output<'_, W> {
         let shutdown = &driver.shutdown;
         if shutdown.report.lock().is_some() {
             shutdown.unflushed.fetch_add(connection.queue.load(), Ordering::Relaxed);
-        } else if *is_running
-            && !shutdown.is_aborted.load(Ordering::Acquire)
-            && driver.machine.writes_at_exit()
-            && !std::thread::panicking()
-        {
+        } else if *is_running && writes_at_exit(driver) {
             _ = unconstrained(writer.flush_at_exit(connection, to)).now_or_never();
         }
     }

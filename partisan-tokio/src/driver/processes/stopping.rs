@@ -1,5 +1,6 @@
 //! Performs the steps of a graceful shutdown, which the core's [`Stop`] decides.
 
+use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use partisan_proto::{ChannelId, Command, ExitReason, Instant, Node, ProcessId, S
 use tokio::sync::oneshot;
 
 use super::OperationSender;
-use crate::driver::connections::PeerLane;
+use crate::driver::connections::{LastSockets, PeerLane};
 use crate::driver::event_loop::{EventLoop, Reply};
 use crate::types::sync::Mutex;
 
@@ -37,6 +38,7 @@ pub(crate) struct ShutdownState {
     pub(crate) is_aborted: AtomicBool,
     /// The bytes that connections have dropped since the goodbye.
     pub(crate) unflushed: AtomicUsize,
+    pub(crate) last_sockets: Mutex<Weak<LastSockets>>,
     pub(crate) report: Mutex<Option<ShutdownReport>>,
 }
 
