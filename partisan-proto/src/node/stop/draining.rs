@@ -22,6 +22,8 @@ pub(super) struct Draining {
     /// The servers that earlier passes have waited for, and the fewest casts with which one began, and when.
     seen: OrderedSet<Serial>,
     fewest_casts: (u64, Instant),
+    /// Whether more casts than those were seen after the timeout, so that they come from outside.
+    is_fed: bool,
     awaited: Vec<Awaited>,
     /// Whether work has finished in this pass, which may have caused new work.
     has_finished_work: bool,
@@ -44,6 +46,7 @@ impl Draining {
             repeats: 0,
             seen: OrderedSet::new(),
             fewest_casts: (u64::MAX, Instant::ZERO),
+            is_fed: false,
             awaited: Vec::new(),
             has_finished_work: true,
             stalled: OrderedSet::new(),
@@ -60,6 +63,13 @@ impl Draining {
     ) -> bool {
         self.has_finished_work |= has_functions;
         self.check_awaited(now, &activity);
+        let (fewest, since) = self.fewest_casts;
+        if self.has_begun && !self.is_fed && now.since(since) >= self.timeout {
+            let others = processes.clone().filter(|it| !self.stalled.contains(it));
+            let servers = others.filter_map(&activity).filter(|it| it.kind == ProcessKind::Server);
+            self.is_fed = servers.map(|it| u64::from(it.workload.casts)).sum::<u64>() > fewest;
+        }
+
         if self.awaited.is_empty()
             && (!has_functions || !self.has_begun)
             && self.repeats < MAX_REPEATS
@@ -93,11 +103,10 @@ impl Draining {
         let seen = self.seen.len();
         self.seen.extend(self.awaited.iter().map(|it| it.process));
         let casts = self.awaited.iter().map(|it| u64::from(it.at_start.workload.casts)).sum();
-        let (fewest, since) = self.fewest_casts;
-        if casts < fewest {
+        if casts < self.fewest_casts.0 {
             self.fewest_casts = (casts, now);
-        } else if self.seen.len() == seen || casts > fewest && now.since(since) >= self.timeout {
-            // Casts that move on to a new server are progress. If they keep becoming more, they come from outside.
+            self.is_fed = false;
+        } else if self.seen.len() == seen || self.is_fed {
             self.repeats += 1;
         }
         self.has_begun = true;

@@ -38,8 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///    their grace period.
 /// 2. **Handlers and queued casts** finish, while all processes still run. The node spawns no more of them. It waits
 ///    for a server while its backlog shrinks and no sender waits for room, and 2.5 s for a handler or a function. It
-///    follows casts from server to server, until they have returned four times without becoming fewer, or have
-///    been more than before for 2.5 s.
+///    follows casts from server to server, until they have returned four times without becoming fewer, or
+///    still grow in number after 2.5 s.
 /// 3. **Processes** stop. A server handles its mailbox and runs `terminate`. Any other process gets an exit signal
 ///    if it traps exits. Otherwise an actor exits after its running handler, and a task is canceled. A supervisor
 ///    stops its children in reverse order, and a process from `spawn_link` stops after its parent. Nobody waits for

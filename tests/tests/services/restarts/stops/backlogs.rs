@@ -90,6 +90,13 @@ fn a_full_mailbox_without_a_sender_is_handled_before_the_next_server_stops() {
 
 #[test]
 fn steady_casts_to_many_servers_delay_a_shutdown_only_briefly() {
+    stop_under_casts(ms(50), |_| ms(10));
+    stop_under_casts(ms(50), |number| ms(number % 20));
+    stop_under_casts(ms(150), |_| ms(100));
+}
+
+/// Sends one cast that takes `span` to each of many servers, with a pause after each.
+fn stop_under_casts(span: Duration, pause: fn(u64) -> Duration) {
     Sweep::new(0..1).once().run(async |simulation| -> Outcome {
         let cluster = cluster(&simulation, 1).await?;
         let node = cluster.node(0);
@@ -100,8 +107,8 @@ fn steady_casts_to_many_servers_delay_a_shutdown_only_briefly() {
 
         let load = async {
             for (number, server) in (0..).zip(&servers) {
-                server.cast(&ms(50)).await;
-                pass(ms(number % 20)).await;
+                server.cast(&span).await;
+                pass(pause(number)).await;
             }
         };
         let stop = async {
