@@ -83,8 +83,8 @@ impl Node {
             let slot = self.driver.intake.reserve().await?;
             let fits =
                 !slot.has_line(send.to) && slot.check(&self.config().delivery, &send).is_ok();
-            // A local message is delivered at once, so no limit applies to it.
-            if fits || send.to == self.id {
+            // A local message without a label is delivered at once, so no limit applies to it.
+            if fits || send.to == self.id && send.label.is_none() {
                 return Ok(slot.add(send));
             }
         }
