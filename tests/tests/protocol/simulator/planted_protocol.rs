@@ -104,7 +104,7 @@ fn an_overlay_that_does_not_replace_neighbors_is_found() {
 #[ignore = "long tier"]
 fn a_missing_broadcast_that_is_requested_once_is_found() {
     let runs = mesh(4, Load::Broadcast, &[Crash]);
-    find(Bug::GraftsOnce, &runs, ViolationKind::Undelivered, &["crash", "crash"]);
+    find(Bug::GraftsOnce, &runs, ViolationKind::Undelivered, &["crash"]);
 }
 
 #[test]
