@@ -52,7 +52,7 @@ pub use process::{Lane, NodeFilter, ProcessAct, ProcessInfo, Signal, SpawnOption
 pub use question::{
     ExchangeId, ExchangeInfo, ExchangeResult, Fetched, Merged, Question, QuestionId, Response,
 };
-pub(crate) use routes::{Gate, Quota};
+pub(crate) use routes::Gate;
 pub use routes::{Lanes, PeerRoutes, Routes};
 pub use snapshot::Snapshot;
 pub(crate) use spread::Dissemination;

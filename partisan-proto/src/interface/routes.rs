@@ -10,11 +10,8 @@
 
 mod awaited;
 mod gates;
-mod losses;
 
 pub(crate) use self::gates::Gate;
-use self::losses::NodeLosses;
-pub(crate) use self::losses::Quota;
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -48,8 +45,6 @@ pub struct Routes {
     gates: Option<Box<Gates>>,
     /// The lanes that are about to open, each with the time until which senders wait for it.
     awaited: SharedMap<AwaitedLane, Instant>,
-    /// The destinations that have lost a message during these waits.
-    losses: SharedMap<NodeId, NodeLosses>,
     /// Whether this node's driver handles batches of broadcasts.
     pub(crate) has_broadcast_batches: bool,
 }
@@ -225,7 +220,6 @@ impl Routes {
             held: HeldReceivers::new(),
             gates: None,
             awaited: SharedMap::new(),
-            losses: SharedMap::new(),
         }
     }
 

@@ -26,16 +26,10 @@
 //! - **A call that is still waiting at its timeout fails with `NotSent`**, so it is safe to retry.
 //!   It fails with `Timeout` if it waited for a session on demand, or behind a message of its actor
 //!   that waits for the lane.
-//! - **Up to 256 KiB of casts and actors' messages are queued for a member,** and the rest is
-//!   dropped. `Node::cast` has another 256 KiB. A dropped `cx.send` ends the wait for all
-//!   destinations, and so do dropped casts to more than 65,536. A shutdown does not wait for the
-//!   member. Lost casts and messages are logged, and counted in `casts_lost`. An `rpc_cast` counts
-//!   toward `calls.max_waiting_bytes` instead, like a call.
-//! - **After casts to 1,024 destinations were dropped,** further drops fire monitors and links only when
-//!   the wait ends.
-//! - **`Process::send` has 256 KiB of its own,** beyond which it waits for the member, like a call.
-//!   If it then fails or is canceled, only its own process's monitors and link fire. A shutdown waits
-//!   up to a second for these messages.
+//! - **Up to 256 KiB of casts and messages are queued for a member,** and 16 MiB for all members.
+//!   Further senders wait until the member has connected or failed to, and so does a graceful shutdown.
+//!   An `rpc_cast` counts toward `calls.max_waiting_bytes` instead, like a call.
+//! - **If a waiting `Process::send` fails or is canceled,** only its own process's monitors and link fire.
 //! - **A peer can go down right after its up event.** While a node joins, HyParView and the
 //!   client-server manager close some sessions within a round trip. What waits for their lanes then
 //!   fails.
@@ -43,6 +37,41 @@
 //!   chosen other servers.
 //! - With sessions on demand, all of these wait for a session with an unknown peer too, and outside
 //!   a full mesh with any peer that has none.
+//!
+//! # Where a message can be dropped
+//!
+//! A full mailbox, lane or queue makes a sender wait, or fails its send. These are all the places where
+//! a node drops an application's message after a send has accepted it.
+//!
+//! | Place | Reason | Who is told |
+//! |---|---|---|
+//! | **Faults** | | |
+//! | A lane or a session that breaks | Plain messages are not retransmitted. | The sender's monitors and links fire. |
+//! | A cast or a timer's message for a peer that is down or unknown | Waiting for a dead node would block the sender for good. | `casts_lost`, and monitors fire at once |
+//! | The queue for a member, a lane or a session on demand that fails to open | The same | `casts_lost` or `OnDemandCounters::dropped`, `MessagesDropped`, and the destination's monitors and links |
+//! | An acknowledged message that expires | Its receiver has not answered for `delivery.expire_after`. | The send, or its handle |
+//! | Whatever a graceful shutdown has not sent or handled at its deadline | The node must stop. | The shutdown's report and the log |
+//! | **No receiver** | | |
+//! | An unknown name, or a process that has exited, with its mailbox | As in Erlang | `undeliverable` on that node, and monitors |
+//! | The full inbox, if it is not opened within a minute | Nobody would ever make room. | `unopened`, and the log of that node |
+//! | A broadcast without a subscriber | Nobody has asked for it. | `unreceived` |
+//! | What a starting node holds beyond 64 MiB, or for a name that it never registers | There is no mailbox yet that could pause the sender. | The monitors of that name |
+//! | A cast that its server cannot decode, or whose function is missing | The nodes disagree about the protocol. | The log |
+//! | **Senders that cannot wait** | | |
+//! | An actor's output beyond 256 MiB | Its sends never block, and memory is bounded. | It exits with `SystemLimit`. |
+//! | The buffered output of an actor that is killed, also by a link | Its exit is announced at once, and no message may follow that. | Its monitors and links, and the log |
+//! | The output of a crashed actor, or a timer's message, beyond 128 MiB for one full receiver or 256 MiB for all | Memory is bounded. | `casts_lost`, and the log for an actor |
+//! | The broadcasts and relayed messages that a crashed actor still buffers after 1 s | They have no way past backpressure. | Its monitors and links, and the log |
+//! | An actor's message that is too large, or names an unknown channel | No retry could succeed. | The log |
+//! | A cast to a function, beyond the queue of its node | Functions may call back, so they never pause a lane. | The sender's `casts_lost` and log |
+//! | The queue of one of the library's servers, beyond 16 MiB for a peer | One slow peer must not stop a service. | The log. A subscriber gets `Missed` or `Gap`. |
+//! | **Chosen by the application** | | |
+//! | A subscriber with `WhenFull::Miss` or `Overflow::DropOldest`, a subscribed process, or a [receiver that is clearly slow](broadcast) | It must not delay the others. | It gets `Missed` or `Gap`. |
+//! | `Group::offer` to a full member | The same | Its result |
+//! | A superseded value on a monotonic channel | Only the last value matters. | Nobody |
+//! | A [relay] that is full, or has no route | A relay cannot pause a sender that is not its neighbor. | `RelayFailed`, if the relay can report it |
+//! | A duplicate of an idempotency key | It has been delivered. | Nobody |
+//! | An [interposer](interposition), or an injected [partition](partitions) | They inject faults. | Nobody |
 
 pub mod broadcast;
 pub mod delivery;

@@ -21,7 +21,7 @@ use crate::types::{
     CallError, ChannelId, CommandError, ConnectionId, Failure, Incarnation, Instance, Instant,
     NodeId, ReplyTo, RequestId, Serial, TraceParent,
 };
-use crate::wire::{Destination, Frame, ServerAt};
+use crate::wire::{Frame, ServerAt};
 
 /// A node's call state. The table stores `()` for each caller, because a call's reply address
 /// already identifies the process.
@@ -250,10 +250,6 @@ impl CallDriver for Step<'_, '_> {
 
     fn awaits_lane(&self, peer: NodeId, lane: Lane) -> bool {
         self.cx.routes.awaits_lane(peer, lane)
-    }
-
-    fn has_loss(&self, peer: NodeId, destination: &Destination) -> bool {
-        self.cx.routes.has_loss(peer, destination)
     }
 
     fn on_parked(&mut self, peer: NodeId) {

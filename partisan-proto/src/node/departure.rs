@@ -142,7 +142,7 @@ impl Parts<'_> {
             || self
                 .optional
                 .get()
-                .is_some_and(|it| it.waiting.has_process_messages() && !it.departure.is_final)
+                .is_some_and(|it| it.waiting.has_casts() && !it.departure.is_final)
         {
             self.wait_for_leave(cx, ticket, command);
         } else {

@@ -6,6 +6,7 @@
 //! `connecting.rs` uses the same queue for the overlay's own sessions and lanes.
 
 mod connecting;
+mod detached;
 mod unresolved;
 
 use alloc::collections::VecDeque;
@@ -14,13 +15,14 @@ use core::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
+use self::detached::Overdrafts;
 use super::Node;
 use super::optional::{Optional, OptionalComponents};
 use super::parts::Parts;
 use crate::connections::{Need, Users};
 use crate::interface::declaration::{is_between_servers, is_publication};
 use crate::interface::{
-    Action, Answer, Broadcast, Change, Context, Lane, Notification, Quota, ReachNews, Routes, Send,
+    Action, Answer, Broadcast, Change, Context, Lane, Notification, ReachNews, Routes, Send,
     SendReliable, Signal, Step, Timer,
 };
 use crate::processes::Losses;
@@ -48,14 +50,13 @@ pub(super) struct Waiting {
     /// The queue of each node, and its bytes.
     queues: OrderedMap<NodeId, (VecDeque<Entry>, usize)>,
     bytes: usize,
-    /// The bytes of [`Entry::Cast`] in each queue.
-    cast_bytes: OrderedMap<(Quota, NodeId), usize>,
+    /// The bytes of [`Entry::Cast`] in each queue. They have a bound of their own.
+    cast_bytes: OrderedMap<NodeId, usize>,
     /// Causal messages, each with the time of its command. They share one queue, because each
     /// depends on the earlier ones and cannot be stamped until its receiver's incarnation is known.
     /// So one receiver without a session blocks all later messages.
     causal: VecDeque<(Instant, Ticket, SendReliable)>,
-    /// The destinations of dropped messages whose monitors and links fire when their queue is flushed.
-    unreported: OrderedMap<NodeId, Losses>,
+    overdrafts: Overdrafts,
     /// See [`Node::take_lost_casts`].
     lost_casts: u64,
 }
@@ -63,7 +64,7 @@ pub(super) struct Waiting {
 #[derive(Debug)]
 enum Entry {
     Message(Send),
-    /// A message to a member that is about to connect.
+    /// A message to a member that is about to connect, or one that has passed backpressure.
     Cast(Send, Sender),
     Signal(Lane, ProcessMessage),
     /// A placeholder for the request or reply that the call table has parked under this number.
@@ -107,37 +108,33 @@ impl Waiting {
         !self.has_room(node) || self.bytes >= MAX_TOTAL_BYTES
     }
 
-    /// Signals and calls have bounds of their own, so they do not count toward a member's casts.
-    fn has_room_for_cast(&self, node: NodeId, quota: Quota) -> bool {
-        let of_quota = self.cast_bytes.iter().filter(|((other, _), _)| *other == quota);
-        let total = match quota {
-            Quota::Casts => self.bytes,
-            _ => of_quota.map(|(_, bytes)| bytes).sum(),
-        };
-        self.cast_bytes.get(&(quota, node)).is_none_or(|bytes| *bytes < MAX_BYTES_PER_NODE)
-            && total < MAX_TOTAL_BYTES
+    fn has_room_for_cast(&self, node: NodeId) -> bool {
+        self.cast_bytes.get(&node).is_none_or(|bytes| *bytes < MAX_BYTES_PER_NODE)
+            && self.cast_bytes.values().sum::<usize>() < MAX_TOTAL_BYTES
     }
 
-    pub(super) fn has_process_messages(&self) -> bool {
-        self.cast_bytes.keys().any(|(quota, _)| *quota == Quota::Processes)
+    /// Whether messages wait for a member or a lane.
+    pub(super) fn has_casts(&self) -> bool {
+        !self.cast_bytes.is_empty()
+    }
+
+    pub(super) const fn count_lost_casts(&mut self, count: u64) {
+        self.lost_casts += count;
     }
 
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
         self.queues.iter().for_each(|(node, (_, bytes))| (node, bytes).hash(hasher));
         self.cast_bytes.iter().for_each(|load| load.hash(hasher));
-        self.unreported.keys().for_each(|node| node.hash(hasher));
+        self.overdrafts.fingerprint(hasher);
         self.causal.iter().for_each(|(_, ticket, _)| ticket.hash(hasher));
     }
 
     fn push(&mut self, node: NodeId, entry: Entry) {
         let size = match &entry {
             Entry::Message(send) => ENTRY_BYTES + send.payload.len(),
-            Entry::Cast(send, sender) => {
-                let size = ENTRY_BYTES + send.payload.len();
-                let quota = sender.quota(send);
-                *self.cast_bytes.entry((quota, node)).or_default() += size;
-                // The other quotas take no capacity from sessions on demand either.
-                if quota == Quota::Casts { size } else { 0 }
+            Entry::Cast(send, _) => {
+                *self.cast_bytes.entry(node).or_default() += ENTRY_BYTES + send.payload.len();
+                0
             }
             Entry::Signal(..) | Entry::Call(..) => ENTRY_BYTES,
             // The driver's call table bounds these.
@@ -154,7 +151,7 @@ impl Waiting {
     fn take(&mut self, node: NodeId) -> VecDeque<Entry> {
         let (queue, bytes) = self.queues.remove(&node).unwrap_or_default();
         self.bytes -= bytes;
-        Quota::ALL.into_iter().for_each(|quota| _ = self.cast_bytes.remove(&(quota, node)));
+        self.cast_bytes.remove(&node);
         queue
     }
 
@@ -199,14 +196,13 @@ impl Optional {
     }
 
     /// Counts what is waiting for a session on demand or a lane, and the call frames and monotonic values
-    /// under backpressure. A member that has not connected may be dead, so its queue
-    /// counts only for the messages of processes, whose sends have succeeded.
+    /// under backpressure. A member that has not connected may be dead, so the signals for it do not count.
     pub(super) fn unsent(&self, routes: &Routes) -> usize {
         self.get().map_or(0, |OptionalComponents { waiting, calls, deliveries, .. }| {
             let queues = waiting.queues.iter().filter(|(node, _)| !routes.is_connecting(**node));
             queues.map(|(_, (queue, _))| queue.len().max(1)).sum::<usize>()
-                + usize::from(waiting.has_process_messages())
-                + calls.table.unsent_frames(routes)
+                + waiting.cast_bytes.len()
+                + calls.table.unsent_frames()
                 + usize::from(deliveries.has_unsent_values())
         })
     }
@@ -466,9 +462,7 @@ impl Parts<'_> {
     fn release(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let mut dropped = 0;
         let mut lost_casts = 0;
-        let unreported = self.optional.get_or_create(cx).waiting.unreported.remove(&node);
-        let has_unreported = unreported.is_some();
-        let mut losses = unreported.unwrap_or_default();
+        let mut losses = Losses::default();
         let links = self.optional.get_or_create(cx).waiting.links(node);
         for entry in self.optional.get_or_create(cx).waiting.take(node) {
             match entry {
@@ -497,7 +491,7 @@ impl Parts<'_> {
         let parts = self.optional.get_or_create(cx);
         parts.processes.set_has_queue(node, parts.waiting.queues.contains_key(&node));
         // The session may have opened without a lane, so that the signals have taken a detour.
-        if lost_casts + dropped > 0 || has_unreported {
+        if lost_casts + dropped > 0 {
             parts.processes.fail_monitors(cx, &mut self.transport, node, &losses);
             parts.processes.fail_links(cx, &mut self.transport, links, &losses);
         }
@@ -604,6 +598,7 @@ impl OptionalComponents {
     pub(super) fn change_waiting(&mut self, cx: &mut Context<'_>, change: &Change) {
         let Change::PeerDown { instance, .. } = change else { return };
         self.waiting.drop_signals(instance.node);
+        self.waiting.overdrafts.retain(|node, _| node != instance.node);
         if cx.config.on_demand.enabled && !cx.me.stopping {
             cx.set_timer(Timer::WantSessions, Duration::ZERO);
         }

@@ -150,6 +150,7 @@ impl Parts<'_> {
 
     /// Resumes sending to a peer, because one of its lanes or receivers has capacity again.
     pub(super) fn on_drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        self.clear_overdrafts(cx, node);
         if let Some(optional) = self.optional.get_mut() {
             self.transport.connections.set_flushing(true);
             optional.with_deliveries(&mut self.transport, |it, via| it.on_drained(cx, via, node));
@@ -641,7 +642,11 @@ impl Parts<'_> {
         let to = target.node();
         let channel = ChannelId::DEFAULT;
         let send = Send { to, channel, key: None, destination, relay: false, payload };
-        // Best effort, as for every plain message.
-        _ = self.send_from(cx, Sender::Actor(owner), send);
+        if self.optional.processes(cx).is_of_library(owner) {
+            // The library's services retry.
+            _ = self.send_from(cx, Sender::Library, send);
+        } else if self.send_detached(cx, send).is_err() {
+            self.optional.get_or_create(cx).waiting.count_lost_casts(1);
+        }
     }
 }

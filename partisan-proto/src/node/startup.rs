@@ -4,9 +4,8 @@ use super::Node;
 use super::parts::Parts;
 use crate::interface::{Action, Answer, Context, Delivery, Outbox};
 use crate::processes::call::CallRoute;
-use crate::processes::mailbox::Load;
 use crate::processes::{Addressee, Cancelable, Early, EarlyRequest};
-use crate::types::{Instant, ProcessName, Ticket};
+use crate::types::{Instant, Ticket};
 use crate::wire::{Frame, ProcessMessage};
 
 impl Node {
@@ -16,16 +15,6 @@ impl Node {
     pub fn is_starting(&self) -> bool {
         self.config.processes.holds_early_mail()
             && self.optional.get().is_none_or(|parts| !parts.processes.early_mail.has_started())
-    }
-
-    /// How much mail a process gets at once if it is spawned under this name now. The driver passes
-    /// that to its actor's `Runner::expect_early_mail`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn early_mail_for(&self, name: Option<&ProcessName>) -> Option<Load> {
-        let name = name.filter(|_| self.is_starting())?;
-        let load = self.optional.get()?.processes.early_mail.load_for(name);
-        (load.messages > 0).then_some(load)
     }
 
     /// Records that the application has registered all its names. What is still held gets the answer

@@ -29,6 +29,8 @@ const CALL: u8 = 0;
 const SYSTEM: u8 = 1;
 /// The number of variants of `SystemRequest`.
 const SYSTEM_VARIANTS: u8 = 9;
+/// The index of `SystemRequest::Resume`.
+const RESUME: u8 = 3;
 /// The first bytes of a request that opens a stream. No call to a server begins with them.
 pub(super) const STREAM_OPENING: &[u8] = &[0xFF, b's', b't', 1];
 
@@ -73,6 +75,11 @@ pub(super) fn system(request: &impl Serialize) -> Result<Bytes, postcard::Error>
 /// plain processes, such as every string of one byte.
 pub(super) const fn is_system(payload: &[u8]) -> bool {
     matches!(payload, [SYSTEM, 0..SYSTEM_VARIANTS, ..])
+}
+
+/// Whether a request is `SystemRequest::Resume`.
+pub(super) const fn is_resume(payload: &[u8]) -> bool {
+    matches!(payload, [SYSTEM, RESUME])
 }
 
 pub(super) const fn request_kind(payload: &[u8]) -> RequestKind<'_> {

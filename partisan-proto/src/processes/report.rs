@@ -140,7 +140,8 @@ pub enum Report {
         /// How many effects are dropped.
         effects: usize,
     },
-    /// An actor was killed while its output was queued for slow receivers.
+    /// An actor was killed while its output was queued for slow receivers, or it has crashed and the
+    /// node cannot keep all of that output.
     OutputLost {
         /// How many effects are dropped.
         effects: usize,
@@ -151,13 +152,6 @@ pub enum Report {
     OutputFailed {
         /// Why the first one cannot be sent.
         error: crate::types::CommandError,
-    },
-    /// A behavior that is suspended or has not started drops messages, because its buffer is full.
-    /// This is reported once until it handles an input again.
-    #[non_exhaustive]
-    InputsDropped {
-        /// How many messages and requests it has buffered.
-        held: u64,
     },
     /// A keyed server crashed, failed to start or was killed.
     KeyCrashed {
@@ -328,7 +322,6 @@ impl Report {
             | Self::NestedCallTimedOut { .. }
             | Self::OutputLost { .. }
             | Self::OutputFailed { .. }
-            | Self::InputsDropped { .. }
             | Self::KeyHangs { .. }
             | Self::KeyBlocksThread { .. }
             | Self::KeysOverloaded { .. }
@@ -363,7 +356,6 @@ impl Report {
             Self::OutputLimit { .. } => "output_limit",
             Self::OutputLost { .. } => "output_lost",
             Self::OutputFailed { .. } => "output_failed",
-            Self::InputsDropped { .. } => "inputs_dropped",
             Self::KeyCrashed { .. } => "key_crashed",
             Self::KeyHangs { .. } => "key_hangs",
             Self::KeyBlocksThread { .. } => "key_blocks_thread",
@@ -543,11 +535,6 @@ impl fmt::Display for Report {
             Self::OutputFailed { error } => {
                 write!(f, "messages of the process are dropped: {error}")
             }
-            Self::InputsDropped { held } => write!(
-                f,
-                "the server drops messages, because {held} wait for it to start or resume; do \
-                 that sooner, or raise its mailbox limit or `max_held`"
-            ),
 
             Self::Unexpected { info } => write!(f, "unhandled input: {info}"),
             Self::IncompatibleCall { server, reason } => write!(

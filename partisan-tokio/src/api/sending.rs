@@ -266,7 +266,7 @@ impl Node {
     }
 
     /// Like [`Node::send_bytes`], but the core queues the cast for a member that is about to
-    /// connect. It waits for a session on demand only if its queue is full, or if too many sessions
+    /// connect. It waits for a session only if that queue is full, or if too many sessions on demand
     /// are opening.
     pub(crate) async fn cast_bytes(
         &self,
@@ -360,17 +360,16 @@ impl Node {
         } else if self.driver.must_delay_cast(send.to) {
             return false;
         }
-        self.queue_cast(Sender::Task, send).await
-    }
-
-    /// Returns whether the core has accepted a message.
-    pub(crate) async fn queue_cast(&self, sender: Sender, send: partisan_proto::Send) -> bool {
-        matches!(self.offer_cast(sender, send).await, CastOutcome::Accepted)
+        matches!(self.offer_cast(Sender::Task, send).await, CastOutcome::Accepted)
     }
 
     /// Passes a message to the core. Waiting for the outcome keeps it ahead of what this task sends
     /// next, with any handle.
-    async fn offer_cast(&self, sender: Sender, send: partisan_proto::Send) -> CastOutcome {
+    pub(crate) async fn offer_cast(
+        &self,
+        sender: Sender,
+        send: partisan_proto::Send,
+    ) -> CastOutcome {
         let permit = self.driver.operations.room(send.payload.len()).await;
         let (reply, result) = oneshot::channel();
         let operation = Operation::Cast(Box::new((sender, send)), reply);

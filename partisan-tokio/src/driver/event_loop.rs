@@ -406,6 +406,7 @@ impl EventLoop {
 
         if self.out.wake_at.is_some_and(|(at, _)| at <= self.now) {
             self.feed(Event::Wake);
+            self.count_lost_casts();
         }
 
         self.settle();

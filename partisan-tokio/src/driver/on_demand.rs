@@ -47,7 +47,8 @@ pub(crate) enum CastOutcome {
     Blocked(BlockedSend),
 }
 
-/// A process's message that waits outside a full queue. Dropping this reports its loss to the core.
+/// A message that waits outside a full queue. If a process has sent it, dropping this reports its loss
+/// to the core.
 #[derive(Debug)]
 pub(crate) struct BlockedSend {
     operations: OperationSender,
@@ -140,9 +141,7 @@ impl Driver {
     pub(crate) async fn after_connecting(&self, node: NodeId) {
         let mut version = self.version.subscribe();
         let must_wait = || !self.has_stopped() && self.published.load().routes.is_connecting(node);
-        let ended = async { while must_wait() && version.changed().await.is_ok() {} };
-        // A member that keeps restarting begins a new wait each time.
-        _ = tokio::time::timeout(self.config.connections.handshake_timeout, ended).await;
+        while must_wait() && version.changed().await.is_ok() {}
     }
 
     /// Waits until no call is parked for a session on demand with this node, so that a signal cannot
@@ -204,16 +203,17 @@ impl EventLoop {
     pub(crate) fn queue_cast(&mut self, sender: Sender, send: Send) -> CastOutcome {
         let to = send.to;
         let destination = send.destination.clone();
-        match (self.send_from(sender, send), sender) {
-            (Ok(()), _) => CastOutcome::Accepted,
-            (Err(CommandError::QueueFull(_)), Sender::WaitingProcess(process))
-                if self.core.routes().is_connecting(to) =>
-            {
+        match self.send_from(sender, send) {
+            Ok(()) => CastOutcome::Accepted,
+            Err(CommandError::QueueFull(_)) if self.core.routes().is_connecting(to) => {
                 let operations = self.driver.operations.clone();
-                let unsent = Some((process, to, destination));
+                let unsent = match sender {
+                    Sender::WaitingProcess(process) => Some((process, to, destination)),
+                    _ => None,
+                };
                 CastOutcome::Blocked(BlockedSend { operations, unsent })
             }
-            (Err(_), _) => CastOutcome::Refused,
+            Err(_) => CastOutcome::Refused,
         }
     }
 

@@ -6,9 +6,8 @@
 //! - An entry waits only for its own lane, and nothing waits for a lane that is open.
 //! - An entry that cannot be sent fails as it would have failed at once.
 //! - [`Sender`] decides which messages are queued.
-//! - A full queue applies backpressure only to a [`Sender::WaitingProcess`], because the member may be
-//!   dead. Any other message is dropped, which fails monitors, links and later calls: see
-//!   [`Node::send_from`]. A further signal, or plain message of an actor, ends the whole wait.
+//! - A full queue applies backpressure to messages. Signals cannot wait, so too many of them end the
+//!   whole wait.
 //! - A signal does not need its lane, because it can take a detour. So during a session it waits
 //!   only if it could overtake something in the queue.
 
@@ -18,20 +17,16 @@ use crate::interface::{
     Answer, Command, Context, Event, Lane, Notification, Outbox, Receivers, Routes, Send,
 };
 use crate::messaging::fast_path::SendPath;
-use crate::processes::Losses;
 use crate::processes::host::Sender;
 use crate::types::{ChannelId, CommandError, Instant, NodeId, Serial, Ticket, log};
 use crate::wire::Destination;
 
 /// The bytes in the queue of a node at which a further signal ends the wait.
 const MAX_BYTES_WITH_SIGNALS: usize = 4 << 20;
-/// How many lost destinations of one node fire their monitors and links at once. Each takes a pass over all of
-/// those, so further ones fire together when the wait ends.
-const MAX_PROMPT_LOSSES: usize = 1_024;
 
 impl Node {
-    /// Takes the number of casts that were dropped after they had waited for a member to connect.
-    /// A driver adds it to its own count of lost casts.
+    /// Takes the number of casts that were dropped after they had waited for a member to connect, or for
+    /// their timer. A driver adds it to its own count of lost casts.
     #[doc(hidden)]
     pub fn take_lost_casts(&mut self) -> u64 {
         self.optional.get_mut().map_or(0, |parts| core::mem::take(&mut parts.waiting.lost_casts))
@@ -40,10 +35,10 @@ impl Node {
     /// Like [`Node::handle_with`] for a [`Command::Send`], but queues the message for a member that
     /// is about to connect, if its [`Sender`] allows that.
     ///
-    /// If such a message is dropped, the monitors and waiting links of its destination fire, and
-    /// calls to that destination fail for the rest of the wait. A [`Sender::Process`] that finds
-    /// the queue full gets the error instead, and only its own monitors and link fire. A
-    /// [`Sender::WaitingProcess`] gets `QueueFull`, and nothing fires yet.
+    /// If that queue is full, the result is `QueueFull`, and the sender tries again once the member has
+    /// connected or failed to. A [`Sender::Process`] cannot wait, so it gets the error of the missing
+    /// session, and its own monitors and link fire. If a queued message is dropped, the monitors and
+    /// waiting links of its destination fire.
     pub fn send_from(
         &mut self,
         now: Instant,
@@ -61,6 +56,7 @@ impl Node {
             }
             let result = match cx.me.stopping {
                 true => Err(CommandError::Stopping),
+                false if sender == Sender::Detached => parts.send_detached(cx, send),
                 false => parts.send_from(cx, sender, send),
             };
             cx.reply(ticket, result);
@@ -131,38 +127,19 @@ impl Parts<'_> {
             return result;
         }
 
-        if !self.optional.get_or_create(cx).waiting.has_room_for_cast(to, sender.quota(&send)) {
-            if let Sender::WaitingProcess(_) = sender {
-                return Err(CommandError::QueueFull(to));
-            }
-            self.on_overflow(cx, sender, &send);
-            return result;
-        }
-        self.wait(cx, to, Entry::Cast(send, sender), Need::Required);
-        Ok(Answer::Done)
-    }
-
-    /// Reports the loss of a message that does not fit into its queue.
-    fn on_overflow(&mut self, cx: &mut Context<'_>, sender: Sender, send: &Send) {
-        let Send { to, ref destination, .. } = *send;
         let parts = self.optional.get_or_create(cx);
-        if let Sender::Process(process) = sender {
-            return parts.processes.fail_sender(cx, &mut self.transport, process, to, destination);
+        match sender {
+            _ if parts.waiting.has_room_for_cast(to) => {
+                self.wait(cx, to, Entry::Cast(send, sender), Need::Required);
+                Ok(Answer::Done)
+            }
+            Sender::Process(process) => {
+                let transport = &mut self.transport;
+                parts.processes.fail_sender(cx, transport, process, to, &send.destination);
+                result
+            }
+            _ => Err(CommandError::QueueFull(to)),
         }
-        if sender.watcher(send).is_some()
-            || !cx.routes.add_loss(to, destination, sender.quota(send))
-        {
-            return self.transport.connections.end_waits(cx, to);
-        }
-
-        if cx.routes.loss_count(to) > MAX_PROMPT_LOSSES && parts.waiting.queues.contains_key(&to) {
-            return parts.waiting.unreported.entry(to).or_default().add_destination(destination);
-        }
-
-        let mut losses = Losses::default();
-        losses.add_destination(destination);
-        parts.processes.fail_monitors(cx, &mut self.transport, to, &losses);
-        parts.processes.fail_links(cx, &mut self.transport, parts.waiting.links(to), &losses);
     }
 
     /// Handles an entry that has joined the queue of a node to wait for its lane.
@@ -178,8 +155,6 @@ impl Parts<'_> {
 
     /// Sends or fails what has waited for a lane of this channel, or for the whole session.
     pub(super) fn on_wait_ended(&mut self, cx: &mut Context<'_>, node: NodeId, channel: ChannelId) {
-        cx.routes.forget_losses_unless_awaited(node);
-
         // A session on demand that is opening flushes the queue itself.
         let Some(parts) = self.optional.get_mut().filter(|_| !cx.routes.is_paused(node)) else {
             return;
@@ -206,7 +181,7 @@ impl Parts<'_> {
     }
 
     pub(super) fn on_casts_lost(&mut self, cx: &mut Context<'_>, node: NodeId, count: u64) {
-        self.optional.get_or_create(cx).waiting.lost_casts += count;
+        self.optional.get_or_create(cx).waiting.count_lost_casts(count);
         cx.notify(Notification::MessagesDropped { node, count });
     }
 }

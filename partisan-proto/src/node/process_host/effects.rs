@@ -90,7 +90,7 @@ impl ProcessHost {
         } else if self.retry_at.is_some_and(|at| at <= now) {
             self.retry_blocked();
         } else if let Some(&(_, process)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
-            self.dispatch(now, node, process, |it| it.poll());
+            self.dispatch(now, node, process, |it| it.flush());
         } else if self.usage_check_at().is_some_and(|at| at <= now) {
             self.check_usage(now);
         } else {
@@ -108,6 +108,7 @@ impl ProcessHost {
     #[inline]
     pub(super) fn sender(&self) -> Sender {
         match self.awaited.front() {
+            Some(Awaited::Effect(_, asked)) if asked.is_detached() => Sender::Detached,
             Some(Awaited::Effect(process, _)) => Sender::Actor(*process),
             _ => Sender::Library,
         }
@@ -191,6 +192,15 @@ impl EffectDriver for Port<'_> {
             self.host.forwarder = Some((send.to, send.destination.clone()));
         }
         match self.host.has_room(self.node, send) {
+            true => self.host.queue_command(Command::Send(send.clone())),
+            false => Attempt::Blocked(Obstacle::Receiver),
+        }
+    }
+
+    fn send_detached(&mut self, send: &Send) -> Attempt {
+        let is_local = send.to == self.host.me.node;
+        let mailbox = self.host.admission(&send.destination).filter(|_| is_local);
+        match mailbox.is_none_or(|(admission, flow)| admission.admits_detached(flow)) {
             true => self.host.queue_command(Command::Send(send.clone())),
             false => Attempt::Blocked(Obstacle::Receiver),
         }

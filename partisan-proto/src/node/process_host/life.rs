@@ -109,7 +109,6 @@ impl ProcessHost {
         runner.set_time_of_day(self.time_of_day.clone());
         runner.set_rtt_estimator(self.rtt.clone());
         runner.set_names(self.node_names.clone());
-        runner.set_mailbox_limit(limit);
         runner.share_status(&self.status);
         runner.promise_wakeups();
 

@@ -388,7 +388,6 @@ impl Mailboxes {
         })
     }
 
-    /// If removing an entry frees capacity, this wakes the oldest blocked sender.
     fn take_with(
         &mut self,
         key: Key,
@@ -400,21 +399,37 @@ impl Mailboxes {
         if let Some(bytes) = entry.bytes() {
             mailbox.admission.remove(bytes, &mut self.flow);
         }
+        if mailbox.offerers.has_sleeper() || !mailbox.senders.is_empty() {
+            self.wake_senders(key);
+        }
+        Some(entry)
+    }
+
+    /// Counts what an actor has buffered in place of its mailbox.
+    pub(super) fn set_buffered(&mut self, process: Serial, buffered: Load) {
+        let key = Key::Process(process);
+        if let Some(mailbox) = self.all.get_mut(key) {
+            mailbox.admission.set_buffered(buffered, &mut self.flow);
+            self.wake_senders(key);
+        }
+    }
+
+    /// Wakes the next offerer and the oldest blocked sender of a mailbox, if it has capacity.
+    fn wake_senders(&mut self, key: Key) {
+        let Some(mailbox) = self.all.get_mut(key) else { return };
         if mailbox.offerers.has_sleeper() {
             self.woken_offerers.extend(mailbox.next_offerer(key, &self.directory));
         }
-        if mailbox.senders.is_empty() {
-            return Some(entry);
+        if !mailbox.admission.has_room() {
+            return;
         }
 
         // Wake all senders once the mailbox is empty. A single woken sender may have exited, and
         // the others would then wait forever.
-        if mailbox.admission.load().messages == 0 {
-            self.woken.extend(mailbox.senders.drain(..));
-        } else if mailbox.admission.has_room() {
-            self.woken.extend(mailbox.senders.pop_front());
+        match mailbox.admission.load().messages {
+            0 => self.woken.extend(mailbox.senders.drain(..)),
+            _ => self.woken.extend(mailbox.senders.pop_front()),
         }
-        Some(entry)
     }
 
     /// Adds a message that an actor forwards. Returns `false` if the mailbox is full. If the

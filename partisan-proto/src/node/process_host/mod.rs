@@ -300,7 +300,6 @@ impl ProcessHost {
         let name = self.mailboxes.directory.changed_by(&event);
         self.report_startup(node, now, out);
         self.pass_trace(node, &event);
-        self.announce_early_mail(node, &event);
         if self.status.is_stopping() {
             node.on_processes_stopping();
         }
@@ -546,6 +545,9 @@ impl ProcessHost {
         };
         run(runner, step);
         runner.drop_if_ended(&mut self.effect_buffer, self.options.catch);
+        if let Some(buffered) = runner.buffered() {
+            self.mailboxes.set_buffered(process, buffered);
+        }
 
         match runner.is_waiting() {
             true => self.resumable.insert(process),

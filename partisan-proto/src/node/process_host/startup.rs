@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 
 use super::ProcessHost;
-use crate::interface::{Command, Event, Outbox};
+use crate::interface::{Event, Outbox};
 use crate::node::Node;
 use crate::processes::Addressee;
 use crate::types::Instant;
@@ -23,16 +23,6 @@ impl Startup {
 }
 
 impl ProcessHost {
-    /// Tells the actor of a spawn how much held mail the node is about to release for its name.
-    pub(super) fn announce_early_mail(&mut self, node: &Node, event: &Event) {
-        if let Event::Command { command: Command::Spawn { process, options }, .. } = event
-            && let Some(load) = node.early_mail_for(options.name.as_ref())
-            && let Some(entry) = self.processes.get_mut(process)
-        {
-            entry.runner.expect_early_mail(load);
-        }
-    }
-
     /// Records that the application has registered all its names: see
     /// [`Node::finish_startup`].
     pub fn finish_startup(&mut self) {

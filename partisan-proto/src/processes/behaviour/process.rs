@@ -40,8 +40,8 @@ use crate::processes::process::stopping::{Workload, is_immediate_stop, is_queued
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{ExitReason, Failure, Instant, ProcessId, ReplyTo, Serial, Target};
 
-/// How many messages and requests a behavior buffers while a handler is pending, and at least while
-/// it is suspended or has not started, unless [`Behaviour::max_held`] sets another limit.
+/// How many messages and requests a behavior buffers in addition to its mailbox, unless
+/// [`Behaviour::max_held`] sets another limit.
 pub const DEFAULT_HELD: usize = 1_024;
 /// The limit on buffered payload bytes. The input that crosses the limit is still accepted.
 const MAX_HELD_BYTES: usize = 16 << 20;
@@ -70,8 +70,6 @@ pub struct Behaviour<E> {
     revoked: Revoked,
     max_held: usize,
     is_max_held_explicit: bool,
-    /// Whether a dropped message has been reported since a held input was last handled.
-    has_reported_drop: bool,
     is_paced: bool,
     /// Whether a timer is set to drain the next batch of held inputs.
     has_drain_timer: bool,
@@ -128,7 +126,6 @@ impl<E: Engine> Behaviour<E> {
             revoked: Revoked::NONE,
             max_held: DEFAULT_HELD,
             is_max_held_explicit: false,
-            has_reported_drop: false,
             is_paced: false,
             has_drain_timer: false,
             holds_parent_exit: false,
@@ -152,17 +149,13 @@ impl<E: Engine> Behaviour<E> {
         self
     }
 
-    /// Sets how many messages and requests are buffered while the process is suspended or has not
-    /// started. Their payloads are also limited to 16 MiB in total. Beyond these limits, messages
-    /// are dropped, logged and counted ([`Statistics::dropped`]), and requests fail with
-    /// [`Failure::Overloaded`]. Signals are always buffered, and system requests always pass.
+    /// Sets how many messages and requests the process buffers in addition to its mailbox, while it is
+    /// suspended, has not started, or awaits a handler. The default is [`DEFAULT_HELD`]. Their payloads
+    /// are also limited to 16 MiB in total.
     ///
-    /// By default, the limits are those of the process's mailbox, but at least [`DEFAULT_HELD`]
-    /// inputs and 16 MiB. The messages that a starting node has held for the process's name come on
-    /// top of these default limits.
-    ///
-    /// While a handler of an `AsyncServer` is pending, excess inputs stay in
-    /// the mailbox instead, and none is dropped.
+    /// Further inputs fill the mailbox, whose senders then wait, so no message is dropped. Signals are
+    /// always buffered, and system requests pass. If you set this limit, a process that is suspended or
+    /// has not started refuses the requests beyond it with [`Failure::Overloaded`].
     #[must_use]
     pub const fn max_held(mut self, inputs: usize) -> Self {
         self.max_held = inputs;
@@ -206,7 +199,11 @@ impl<E: Engine> Behaviour<E> {
     }
 
     /// Removes and returns the held requests that match `wanted`. The engine has not seen them.
-    pub(crate) fn take_held_requests(&mut self, wanted: impl Fn(&ReplyTo) -> bool) -> Vec<ReplyTo> {
+    pub(crate) fn take_held_requests(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        wanted: impl Fn(&ReplyTo) -> bool,
+    ) -> Vec<ReplyTo> {
         let mut requests = Vec::new();
         self.held.retain(|input| match input {
             Input::Request { reply_to, payload } if wanted(reply_to) => {
@@ -219,6 +216,7 @@ impl<E: Engine> Behaviour<E> {
         self.revoked.trim(&mut self.held, Input::as_signal);
         self.held_requests -= requests.len() as u32;
         self.statistics.held -= requests.len() as u64;
+        self.publish_excess(cx);
         requests
     }
 

@@ -26,9 +26,10 @@ pub enum SystemRequest {
     /// [`Failure::Exited`](crate::types::Failure::Exited), which carries the actual exit reason.
     Stop(ExitReason),
     /// Handle only system requests from now on (`sys:suspend/1`). The reply is `()`. Other inputs
-    /// are buffered, up to the limit of [`Behaviour::max_held`](super::Behaviour::max_held).
+    /// are buffered, and their senders wait [beyond a limit](super::Behaviour::max_held).
     Suspend,
-    /// End a suspension (`sys:resume/1`). The reply is `()`.
+    /// End a suspension (`sys:resume/1`). The reply is `()`. It can overtake casts that wait for the
+    /// mailbox.
     Resume,
     /// Get the status (`sys:get_status/1`). The reply is a [`Status`].
     Status,
@@ -83,7 +84,7 @@ pub struct Statistics {
     pub not_understood: u64,
     /// Messages and requests that are currently buffered, for example during a suspension.
     pub held: u64,
-    /// Messages dropped because that buffer was full.
+    /// Messages dropped because that buffer was full. Only a node of release 0.1.12 drops any.
     pub dropped: u64,
 }
 

@@ -148,7 +148,7 @@ use crate::types::{
     CallError, ChannelId, CommandError, ConnectionId, Duration, Failure, Instance, Instant, NodeId,
     ReplyTo, Serial, TraceParent,
 };
-use crate::wire::{CallFrame, Destination, Frame, ServerAt};
+use crate::wire::{CallFrame, Frame, ServerAt};
 pub(crate) use class::CallClass;
 
 /// What `Calls` needs from a node. The methods only do I/O and lookups; `Calls` makes all
@@ -228,11 +228,6 @@ pub trait CallDriver {
     /// `Calls::resume_after`.
     #[doc(hidden)]
     fn awaits_lane(&self, _peer: NodeId, _lane: Lane) -> bool {
-        false
-    }
-
-    /// See [`Routes::has_loss`](crate::interface::Routes::has_loss).
-    fn has_loss(&self, _peer: NodeId, _destination: &Destination) -> bool {
         false
     }
 

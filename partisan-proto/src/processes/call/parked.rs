@@ -12,10 +12,9 @@ use alloc::vec::Vec;
 use super::backlog::{CallMessage, FRAME_OVERHEAD, Outgoing};
 use super::wait::Limit;
 use super::{CallDriver, CallRoute, CallTable, Calls};
-use crate::interface::{Lane, Routes};
+use crate::interface::Lane;
 use crate::types::ordered::OrderedMap;
 use crate::types::{CallError, CommandError, ConnectionId, Failure, NodeId, ReplyTo, Serial};
-use crate::wire::{Destination, ServerAt};
 
 /// The placeholder connection of a call that is parked for a session on demand.
 const NO_SESSION: ConnectionId = ConnectionId::from_u64(u64::MAX);
@@ -159,7 +158,6 @@ impl<D: CallDriver> Calls<D> {
     ) -> Result<CallRoute, CommandError> {
         self.route(peer, lane, bytes).or_else(|error| {
             let caller = match &outgoing.message {
-                CallMessage::Request(to, _) if self.follows_loss(peer, to) => return Err(error),
                 CallMessage::Request(..) => Some(outgoing.address.request.owner),
                 _ => None,
             };
@@ -174,16 +172,6 @@ impl<D: CallDriver> Calls<D> {
             // Another thread may have opened the lane between these checks.
             self.route(peer, lane, bytes)
         })
-    }
-
-    /// Whether a reply from this server would seem to confirm a message that was dropped.
-    fn follows_loss(&self, peer: NodeId, server: &ServerAt) -> bool {
-        let destination = match server {
-            ServerAt::Process(process) => Some(Destination::Process(*process)),
-            ServerAt::Name(name) => Destination::name(name.as_str()),
-            ServerAt::Function(_) => None,
-        };
-        destination.is_some_and(|destination| self.0.has_loss(peer, &destination))
     }
 
     /// Whether a frame must wait. For a request, check this after the call has entered the table,
@@ -268,12 +256,11 @@ impl<C> CallTable<C> {
         !self.parked.frames.is_empty() || self.blocked_routes().next().is_some()
     }
 
-    /// How many requests and replies a shutdown waits for. Those for a member that has not connected do not count,
-    /// because it may be dead.
+    /// How many requests and replies a shutdown waits for.
     #[doc(hidden)]
     #[must_use]
-    pub fn unsent_frames(&self, routes: &Routes) -> usize {
-        let awaited = self.awaited_nodes().filter(|node| !routes.is_connecting(*node));
+    pub fn unsent_frames(&self) -> usize {
+        let awaited = self.awaited_nodes();
         let parked: usize = awaited.map(|node| self.parked_len(node).max(1)).sum();
         parked + self.blocked_routes().count() + self.backlog.len()
     }

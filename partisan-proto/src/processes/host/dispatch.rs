@@ -17,7 +17,7 @@ use crate::types::{CommandError, ExitReason, Instant, NodeId, ProcessName, Seria
 ///
 /// The driver passes each effect of a step to [`Dispatcher::perform`]. While the [`Output`] is not
 /// idle, it calls [`Dispatcher::retry`] until that returns `false`, and [`Dispatcher::poll`] after
-/// each step and at [`Output::wake_at`].
+/// each step and at [`Output::wake_at`]. At [`Output::flush_at`], it calls [`Dispatcher::flush`].
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct Dispatcher<D>(pub D);
@@ -33,6 +33,9 @@ pub trait EffectDriver {
     fn whereis(&self, name: &str) -> Option<Serial>;
     /// Tries to send a message.
     fn send(&mut self, send: &Send) -> Attempt;
+    /// Sends a message as a [`Sender::Detached`](super::Sender::Detached), unless it is for a local
+    /// mailbox that [does not admit it](crate::processes::mailbox::Admission::admits_detached).
+    fn send_detached(&mut self, send: &Send) -> Attempt;
     /// Puts a message from the process into its own mailbox, even beyond the limit.
     fn send_to_itself(&mut self, send: Send);
     /// Tries to broadcast a message.
@@ -108,6 +111,14 @@ pub struct Asked(Tried);
 enum Tried {
     First(Effect),
     Again(Place),
+    Flushed(Place),
+}
+
+impl Asked {
+    /// Whether [`EffectDriver::send_detached`] has made the attempt.
+    pub(crate) const fn is_detached(&self) -> bool {
+        matches!(self.0, Tried::Flushed(_))
+    }
 }
 
 /// What a multi-threaded driver must do to keep a step atomic. For drivers.
@@ -178,9 +189,23 @@ impl<D: EffectDriver> Dispatcher<D> {
 
     /// Retries the oldest queued effect that has been woken. Returns `false` if there is none.
     pub fn retry(&mut self) -> bool {
-        let Some((place, effect)) = self.0.output().and_then(Output::next_retry) else {
-            return false;
-        };
+        let Some(output) = self.0.output() else { return false };
+        let is_flushing = output.is_flushing();
+        let Some((place, effect)) = output.next_retry() else { return false };
+        if is_flushing {
+            let attempt = match effect {
+                Effect::Send(send) if !send.relay => {
+                    let send = send.clone();
+                    self.0.send_detached(&send)
+                }
+                Effect::Act(_) => Attempt::Done,
+                // Broadcasts and relays have no way past backpressure.
+                _ => Attempt::Blocked(Obstacle::Connection),
+            };
+            self.on_attempt(Tried::Flushed(place), attempt);
+            return true;
+        }
+
         let attempt = match effect {
             Effect::Send(send) => {
                 let send = send.clone();
@@ -198,6 +223,17 @@ impl<D: EffectDriver> Dispatcher<D> {
         };
         self.on_attempt(Tried::Again(place), attempt);
         true
+    }
+
+    /// Ends the wait of a crashed actor for its receivers, if [that is due](Output::flush_at). The
+    /// retries then pass backpressure, and the exit follows them. The driver must first cancel the waits
+    /// that would send a message themselves.
+    pub fn flush(&mut self) {
+        let now = self.0.now();
+        if let Some(output) = self.0.output() {
+            output.begin_flush(now);
+        }
+        self.poll();
     }
 
     /// Handles the node's reply to an attempt.
@@ -312,8 +348,13 @@ impl<D: EffectDriver> Dispatcher<D> {
                 self.poll();
             }
 
-            (Tried::Again(place), Attempt::Done) => self.on_waited(place, Ok(())),
-            (Tried::Again(place), Attempt::Refused(error)) => self.on_waited(place, Err(error)),
+            (Tried::Again(place) | Tried::Flushed(place), Attempt::Done) => {
+                self.on_waited(place, Ok(()));
+            }
+            (Tried::Again(place) | Tried::Flushed(place), Attempt::Refused(error)) => {
+                self.on_waited(place, Err(error));
+            }
+            (Tried::Flushed(place), Attempt::Blocked(_)) => self.discard(place),
             (Tried::Again(place), Attempt::Blocked(obstacle)) => {
                 match (obstacle, self.0.output()) {
                     (Obstacle::Connection, Some(output)) => output.wait_for_lane(place),
@@ -322,6 +363,16 @@ impl<D: EffectDriver> Dispatcher<D> {
                 self.0.wait(place, obstacle);
             }
         }
+    }
+
+    #[cold]
+    fn discard(&mut self, place: Place) {
+        let now = self.0.now();
+        let node = place.queue.0;
+        for _ in 0..self.0.output().map_or(0, |output| output.discard(now, place)) {
+            self.0.on_cast_lost(node, &CommandError::QueueFull(node));
+        }
+        self.poll();
     }
 
     #[cold]

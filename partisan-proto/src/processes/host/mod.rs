@@ -20,8 +20,12 @@
 //! exit or `Down` signal does not overtake messages from the same node.
 //!
 //! - An actor that has crashed waits at most 1 s for its receivers. Any exit reason counts as a
-//!   crash except `Normal`, `Shutdown` and `ShutdownWith`. The node logs a warning with the amount
-//!   of output lost in a crash or a kill.
+//!   crash except `Normal`, `Shutdown` and `ShutdownWith`. Its remaining messages then pass
+//!   backpressure ([`Sender::Detached`]), so they stay ahead of its `Down` signals. On a slow link,
+//!   they delay the other traffic of their lane.
+//! - The node logs a warning with the amount of output that is lost beyond the bounds of that, or in
+//!   a kill.
+//! - A `Resume` request overtakes the queued messages, which may be waiting for it.
 //! - Messages of an actor to itself never wait. They may exceed the limit of its mailbox, up to
 //!   262,144 messages or 256 MiB.
 //! - The sender cannot tell whether a name and a process identifier on the same peer refer to the

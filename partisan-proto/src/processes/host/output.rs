@@ -12,7 +12,7 @@ use super::queue::{EffectQueues, Load, Place, QueueId, Receiver};
 use super::retries::Retries;
 use crate::interface::{ProcessAct, ReachNews, Send, Signal};
 use crate::processes::report::Report;
-use crate::processes::{Effect, Input};
+use crate::processes::{Effect, Input, envelope};
 use crate::types::{
     CallError, CommandError, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial,
 };
@@ -32,8 +32,9 @@ pub const OUTPUT_MAX: usize = 1 << 18;
 #[doc(hidden)]
 pub const OUTPUT_BYTES_MAX: usize = 256 << 20;
 
-/// How long an actor's queued output may keep draining after a crash, that is, an exit that is not
-/// [graceful](ExitReason::is_orderly). The rest is then dropped and reported, and the actor exits.
+/// How long an actor's queued output waits for its receivers after a crash, that is, an exit that is
+/// not [graceful](ExitReason::is_orderly). The rest is then *flushed* past their backpressure, and
+/// the actor exits.
 #[doc(hidden)]
 pub const CRASH_GRACE: Duration = Duration::from_secs(1);
 
@@ -75,8 +76,9 @@ struct State {
     has_lost: bool,
     due: VecDeque<Due>,
     end: Option<ExitReason>,
-    /// When the output is dropped after a crash.
-    grace_until: Option<Instant>,
+    /// When the output is flushed after a crash.
+    flush_at: Option<Instant>,
+    is_flushing: bool,
 }
 
 /// What a driver must do for the output of an actor.
@@ -154,7 +156,7 @@ impl Output {
 
         // The exit is deferred until the queued output has drained.
         if let Effect::End(reason) = effect {
-            state.grace_until = (!reason.is_orderly()).then(|| now() + CRASH_GRACE);
+            state.flush_at = (!reason.is_orderly()).then(|| now() + CRASH_GRACE);
             state.end = Some(reason);
             return None;
         }
@@ -170,6 +172,13 @@ impl Output {
         if self.is_service
             && let Effect::Act(ProcessAct::Reply { reply_to, .. }) = &effect
             && reply_to.node == self.local_node
+        {
+            return Some(effect);
+        }
+
+        // The queued casts may wait for this very request. It must not overtake its `Suspend`.
+        if request_of(&effect).is_some_and(envelope::is_resume)
+            && !state.queues.calls().filter_map(request_of).any(envelope::is_system)
         {
             return Some(effect);
         }
@@ -273,12 +282,6 @@ impl Output {
     pub fn poll(&mut self, now: Instant) -> Option<Due> {
         let state = self.state.as_mut()?;
 
-        // The grace period after a crash has expired: drop what is still queued.
-        if state.grace_until.take_if(|until| *until <= now).is_some() {
-            let lost = state.lost();
-            state.drop_all(lost);
-        }
-
         // A call has timed out while it was still queued.
         if let Some((at, number, place)) = state.queues.first_deadline()
             && at <= now
@@ -305,11 +308,18 @@ impl Output {
         None
     }
 
-    /// When [`Output::poll`] must be called at the latest.
+    /// When the driver must call [`Dispatcher::flush`](super::Dispatcher::flush), because the actor
+    /// has crashed.
+    #[must_use]
+    pub fn flush_at(&self) -> Option<Instant> {
+        self.state.as_ref()?.flush_at
+    }
+
+    /// When [`Output::poll`] must be called at the latest, or the output flushed.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         let state = self.state.as_ref()?;
-        state.queues.first_deadline().map(|(at, ..)| at).into_iter().chain(state.grace_until).min()
+        state.queues.first_deadline().map(|(at, ..)| at).into_iter().chain(state.flush_at).min()
     }
 
     /// Whether [`Dispatcher::retry`](super::Dispatcher::retry) may have something to do.
@@ -332,11 +342,42 @@ impl Output {
     /// The report to log if the process is killed now. `None` if no output would be lost.
     #[must_use]
     pub fn lost(&self) -> Option<Report> {
-        self.state.as_ref()?.lost()
+        let effects = self.state.as_ref()?.queues.total.count;
+        (effects > 0).then_some(Report::OutputLost { effects })
     }
 
     pub(super) const fn local_node(&self) -> NodeId {
         self.local_node
+    }
+
+    /// Begins the flush, if it is due. The head of each queue then needs a retry.
+    pub(super) fn begin_flush(&mut self, now: Instant) {
+        let Some(state) = &mut self.state else { return };
+        if state.flush_at.take_if(|at| *at <= now).is_some() {
+            state.is_flushing = true;
+            state.retries = Retries::default();
+            state.queues.renew_heads();
+        }
+    }
+
+    pub(super) fn is_flushing(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.is_flushing)
+    }
+
+    /// Drops an effect that cannot be flushed, and reports that. The rest of its queue is dropped too,
+    /// because a reply would seem to confirm it. Returns how many of them were messages.
+    pub(super) fn discard(&mut self, now: Instant, place: Place) -> usize {
+        let Some(state) = &mut self.state else { return 0 };
+        let mut effects = 0;
+        let mut messages = 0;
+        while let Some(head) = state.queues.head(place.queue)
+            && let Some(effect) = state.queues.remove(now, head)
+        {
+            effects += 1;
+            messages += usize::from(matches!(effect, Effect::Send(_)));
+        }
+        state.due.push_back(Due::Report(Report::OutputLost { effects }));
+        messages
     }
 
     /// Marks a queued effect for a retry. Returns `false` if it is already marked, or no longer
@@ -403,11 +444,6 @@ impl State {
         self.queues.total.count + self.self_sends.count + self.due.len() == 0 && self.end.is_none()
     }
 
-    fn lost(&self) -> Option<Report> {
-        let effects = self.queues.total.count;
-        (effects > 0).then_some(Report::OutputLost { effects })
-    }
-
     /// Removes a queued call or monitor that the actor has canceled, and any pending signal about
     /// it.
     fn revoke(&mut self, now: Instant, number: u64) {
@@ -420,14 +456,16 @@ impl State {
     /// Terminates the actor immediately, and drops its queued effects.
     fn overflow(&mut self) {
         let effects = self.queues.total.count + self.self_sends.count;
-        self.end = Some(ExitReason::SystemLimit);
-        self.drop_all(Some(Report::OutputLimit { effects }));
+        *self = Self { end: Some(ExitReason::SystemLimit), ..Self::default() };
+        self.due.push_back(Due::Report(Report::OutputLimit { effects }));
     }
+}
 
-    /// Resets everything except the exit reason.
-    fn drop_all(&mut self, report: Option<Report>) {
-        *self = Self { end: self.end.take(), ..Self::default() };
-        self.due.extend(report.map(Due::Report));
+/// The payload of a call.
+fn request_of(effect: &Effect) -> Option<&[u8]> {
+    match effect {
+        Effect::Act(ProcessAct::Call { payload, .. }) => Some(payload),
+        _ => None,
     }
 }
 

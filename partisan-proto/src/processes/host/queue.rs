@@ -249,7 +249,7 @@ impl EffectQueues {
 
     /// The head of a queue. `None` for a [`Receiver::All`] queue while the node's other queues are
     /// not empty.
-    fn head(&self, queue: QueueId) -> Option<Place> {
+    pub(super) fn head(&self, queue: QueueId) -> Option<Place> {
         let QueueId(node, receiver) = queue;
         let others = QueueId(node, Receiver::Inbox)..queue;
         if receiver == Receiver::All && self.loads.range(others).next().is_some() {
@@ -257,6 +257,16 @@ impl EffectQueues {
         }
         let (first, _) = self.effects.range(Place { queue, position: 0 }..).next()?;
         (first.queue == queue).then_some(*first)
+    }
+
+    /// Reports the head of each queue to the driver again.
+    pub(super) fn renew_heads(&mut self) {
+        self.heads = self.loads.keys().filter_map(|queue| self.head(*queue)).collect();
+    }
+
+    /// The queued calls and monitors.
+    pub(super) fn calls(&self) -> impl Iterator<Item = &Effect> {
+        self.numbered.values().filter_map(|(place, _)| self.get(*place))
     }
 
     pub(super) fn place_of(&self, number: u64) -> Option<Place> {

@@ -47,9 +47,8 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     /// `None` unless the actor is a supervisor or splits its steps.
     status: Option<HostStatus>,
     schedule: Schedule,
-    mailbox_limit: Load,
-    /// Boxed, because a node may run a million actors, and few get any.
-    early_mail: Option<Box<Load>>,
+    /// See [`Runner::buffered`].
+    buffered: Option<Load>,
     takes_runs: bool,
     runs: Option<Arc<dyn RunMailboxes>>,
     is_keyed_server: bool,
@@ -119,8 +118,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             names: None,
             status: None,
             schedule: Schedule::default(),
-            mailbox_limit: Load::default(),
-            early_mail: None,
+            buffered: None,
             takes_runs,
             runs: None,
             is_keyed_server,
@@ -211,17 +209,12 @@ impl<A: Actor + ?Sized> Runner<A> {
         self.schedule.copies as usize
     }
 
-    /// Lets a suspended behavior buffer as much as its mailbox would.
-    #[doc(hidden)]
-    pub const fn set_mailbox_limit(&mut self, limit: Load) {
-        self.mailbox_limit = limit;
-    }
-
-    /// Lets a behavior buffer this many more messages until it has started, because its node has held
-    /// them for its name and releases them all at once.
-    #[doc(hidden)]
-    pub fn expect_early_mail(&mut self, load: Load) {
-        self.early_mail = Some(Box::new(load));
+    /// The inputs that the actor has buffered in place of its mailbox. If this is `Some` after a step,
+    /// the driver passes it to [`Admission::set_buffered`](crate::processes::mailbox::Admission::set_buffered).
+    #[inline]
+    #[must_use]
+    pub const fn buffered(&self) -> Option<Load> {
+        self.buffered
     }
 
     /// See [`Actor::label`].
@@ -458,8 +451,8 @@ impl<A: Actor + ?Sized> Runner<A> {
             .serving(&mut self.callers);
         cx.clock = Some(&self.clock);
         cx.runs = self.runs.as_deref();
-        cx.mailbox_limit = self.mailbox_limit;
-        cx.early_mail = self.early_mail.as_deref();
+        let buffered = self.buffered.unwrap_or_default();
+        cx.buffered = buffered;
         cx.is_congested = self.output.is_congested();
         cx.schedule = self.schedule.begin(cx.mark());
         cx.rtt = self.rtt.as_ref();
@@ -490,6 +483,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         (self.is_waiting, self.backlog, self.running_handler) = state.unwrap_or_default();
         self.running_handler = self.running_handler.or(unfinished);
         self.schedule = cx.schedule;
+        self.buffered = ([buffered, cx.buffered] != [Load::default(); 2]).then_some(cx.buffered);
 
         // An actor that is finishing exits once no handler is running.
         if cx.is_finishing() && self.running_handler.is_none() {

@@ -1,7 +1,7 @@
 //! Decides which messages may wait in the queue of a member that is about to connect.
 
 use crate::interface::declaration::{is_between_servers, is_publication};
-use crate::interface::{Quota, Routes, Send};
+use crate::interface::{Routes, Send};
 use crate::processes::envelope::as_cast;
 use crate::types::Serial;
 
@@ -19,11 +19,14 @@ pub enum Sender {
     Task,
     /// A server of the library, which has its own retries. Only the casts that it forwards are queued.
     Library,
-    /// Like `Process`, for a sender that can wait. If the queue is full, it gets
-    /// [`QueueFull`](crate::CommandError::QueueFull), and nothing fires. It then sends again after each
-    /// step of the node, until it gets another result than `QueueFull` or `LaneDown`. If that is an error, or
-    /// if it gives up, it calls [`Node::on_send_abandoned`](crate::Node::on_send_abandoned).
+    /// Like `Process`, for a sender that can wait. After [`QueueFull`](crate::CommandError::QueueFull),
+    /// it sends again after each step of the node, until it gets another result than `QueueFull` or
+    /// `LaneDown`. If that is an error, or if it gives up, it calls
+    /// [`Node::on_send_abandoned`](crate::Node::on_send_abandoned).
     WaitingProcess(Serial),
+    /// Nobody who could wait: a timer, or an actor that has crashed. The message passes backpressure, up
+    /// to 128 MiB for one receiver and 256 MiB for all. Beyond that it gets `QueueFull`.
+    Detached,
 }
 
 impl Sender {
@@ -37,23 +40,7 @@ impl Sender {
                 || is_publication(payload)
                 || (self == Self::Library && as_cast(payload).is_none())
         };
-        // A quota stays full for the whole wait, so the node would only report the same loss again.
-        let is_known_loss = || {
-            self.watcher(send).is_none() && routes.has_loss_in(*to, destination, self.quota(send))
-        };
-        routes.is_connecting(*to)
-            && !routes.awaits_session(*to)
-            && !relay
-            && !is_of_library()
-            && !is_known_loss()
-    }
-
-    pub(crate) fn quota(self, send: &Send) -> Quota {
-        match self {
-            Self::Process(_) | Self::WaitingProcess(_) => Quota::Processes,
-            Self::Task if as_cast(&send.payload).is_none() => Quota::Tasks,
-            _ => Quota::Casts,
-        }
+        routes.is_connecting(*to) && !routes.awaits_session(*to) && !relay && !is_of_library()
     }
 
     /// The process that may await a reply to this message until one of its monitors or links fires.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::*;
 use crate::interface::{Lane, ProcessAct, Send, Signal};
 use crate::processes::behaviour::Report;
+use crate::processes::behaviour::SystemRequest;
 use crate::processes::leases::LEASE_SERVER;
 use crate::processes::testing::{name, process};
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS};
@@ -128,17 +129,55 @@ fn an_actor_exits_after_its_output_has_drained() {
 }
 
 #[test]
-fn the_output_of_a_crashed_actor_is_dropped_after_its_grace() {
+fn the_output_of_a_crashed_actor_is_retried_after_its_grace_and_then_the_actor_exits() {
     let mut output = output();
     block(&mut output, send(process(2, 7), "a"));
+    block(&mut output, send(process(2, 7), "b"));
     assert!(!is_admitted(&mut output, Effect::End(ExitReason::panicked("a bug"))));
     assert!(matches!((output.poll(NOW), output.poll(NOW)), (Some(Due::Head(_)), None)));
+    output.begin_flush(NOW);
+    assert!(!output.is_flushing());
 
     let late = NOW + CRASH_GRACE;
-    assert_eq!(output.wake_at(), Some(late));
-    assert!(matches!(output.poll(late), Some(Due::Report(Report::OutputLost { effects: 1 }))));
-    assert!(matches!(output.poll(late), Some(Due::End(ExitReason::Panicked(_)))));
-    assert!(output.is_idle());
+    assert_eq!((output.wake_at(), output.flush_at()), (Some(late), Some(late)));
+    output.begin_flush(late);
+    assert!(output.is_flushing());
+    let (sent, rest) = drain(&mut output);
+    assert_eq!(sent, ["a", "b"]);
+    assert!(matches!(rest[..], [Due::End(ExitReason::Panicked(_))]));
+}
+
+#[test]
+fn a_message_that_cannot_be_flushed_takes_only_its_own_queue_with_it() {
+    let mut output = output();
+    block(&mut output, send(process(2, 7), "a"));
+    block(&mut output, call(1, process(2, 7), SECOND));
+    block(&mut output, send(process(2, 8), "other"));
+
+    let Some(Due::Head(place)) = output.poll(NOW) else { panic!() };
+    assert_eq!(output.discard(NOW, place), 1);
+    let (sent, rest) = drain(&mut output);
+    assert_eq!(sent, ["other"]);
+    assert!(matches!(rest[..], [Due::Report(Report::OutputLost { effects: 2 })]));
+}
+
+#[test]
+fn a_resume_overtakes_queued_messages_but_no_other_system_request() {
+    let system = |number, request: SystemRequest| {
+        let Effect::Act(ProcessAct::Call { server, timeout, lane, .. }) =
+            call(number, process(2, 7), SECOND)
+        else {
+            unreachable!()
+        };
+        let payload = request.write().unwrap();
+        Effect::Act(ProcessAct::Call { number, server, payload, timeout, lane })
+    };
+    let mut output = output();
+    block(&mut output, send(process(2, 7), "a"));
+
+    assert!(is_admitted(&mut output, system(1, SystemRequest::Resume)));
+    assert!(!is_admitted(&mut output, system(2, SystemRequest::Suspend)));
+    assert!(!is_admitted(&mut output, system(3, SystemRequest::Resume)));
 }
 
 #[test]

@@ -21,6 +21,9 @@ pub const INBOX_GRACE: Duration = Duration::from_secs(60);
 /// How many system requests a mailbox accepts each time it is full.
 const SYSTEM_RESERVE: u8 = 8;
 
+/// How many bytes one receiver gets beyond its backpressure from senders that cannot wait.
+pub(crate) const MAX_DETACHED_BYTES: usize = 128 << 20;
+
 /// An amount of messages. Calls count as messages; signals do not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Load {
@@ -47,6 +50,8 @@ impl Load {
 pub struct Admission {
     max: Load,
     load: Load,
+    /// What the receiver has taken, but cannot handle yet. It counts toward the limits.
+    buffered: Load,
     state: State,
     /// A connection has timed out waiting for this mailbox, and it has been full ever since.
     is_paused: bool,
@@ -79,6 +84,7 @@ impl Admission {
         Self {
             max: Load { messages: max.messages.max(1), bytes: max.bytes.max(1) },
             load: Load::default(),
+            buffered: Load::default(),
             state: State::Open,
             is_paused: false,
             has_waiting_peer: false,
@@ -124,7 +130,8 @@ impl Admission {
     #[must_use]
     #[doc(alias = "has_capacity")]
     pub const fn has_room(&self) -> bool {
-        self.load.messages < self.max.messages && self.load.bytes < self.max.bytes
+        let Load { messages, bytes } = self.total();
+        messages < self.max.messages && bytes < self.max.bytes
     }
 
     /// Whether the mailbox has held up a peer since it last had capacity.
@@ -139,8 +146,9 @@ impl Admission {
     #[must_use]
     #[doc(alias = "has_capacity_for")]
     pub const fn has_room_for(&self, more: Load) -> bool {
-        self.load.messages.saturating_add(more.messages) < self.max.messages
-            && self.load.bytes.saturating_add(more.bytes) < self.max.bytes
+        let Load { messages, bytes } = self.total();
+        messages.saturating_add(more.messages) < self.max.messages
+            && bytes.saturating_add(more.bytes) < self.max.bytes
     }
 
     /// Whether a local sender may proceed: the mailbox has capacity, or no receiver will ever drain
@@ -149,6 +157,14 @@ impl Admission {
     #[must_use]
     pub const fn admits_local(&self) -> bool {
         self.has_room() || matches!(self.state, State::Abandoned | State::Closed)
+    }
+
+    /// Whether the driver may add a message of a crashed actor, which cannot wait. That may exceed the
+    /// limits, within the overflow budget of the node.
+    #[doc(hidden)]
+    pub fn admits_detached(&self, flow: &mut impl SharedFlow) -> bool {
+        self.admits_local()
+            || (self.overflow() < MAX_DETACHED_BYTES && flow.with(|flow| flow.has_budget()))
     }
 
     /// Whether the driver may add this request. A full mailbox still accepts a few system requests,
@@ -225,6 +241,15 @@ impl Admission {
         }
     }
 
+    /// Counts what a server has buffered in place of this mailbox, after each of its steps. Such a server
+    /// answers system requests although its mailbox stays full, so their reserve is renewed.
+    #[doc(hidden)]
+    pub fn set_buffered(&mut self, buffered: Load, flow: &mut impl SharedFlow) {
+        self.buffered = buffered;
+        self.reserve_used = 0;
+        self.set_load(self.load, flow);
+    }
+
     /// Marks the receiver of a full mailbox as paused, until the mailbox has capacity again.
     pub const fn pause(&mut self) {
         self.is_paused = !self.has_room();
@@ -283,8 +308,17 @@ impl Admission {
         if self.is_closed() {
             return 0;
         }
-        let entries = self.load.messages.saturating_sub(self.max.messages);
-        self.load.bytes.saturating_sub(self.max.bytes) + entries * ENTRY_BYTES
+        let Load { messages, bytes } = self.total();
+        bytes.saturating_sub(self.max.bytes)
+            + messages.saturating_sub(self.max.messages) * ENTRY_BYTES
+    }
+
+    #[inline]
+    const fn total(&self) -> Load {
+        Load {
+            messages: self.load.messages + self.buffered.messages,
+            bytes: self.load.bytes + self.buffered.bytes,
+        }
     }
 }
 

@@ -46,6 +46,7 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use admission::MAX_DETACHED_BYTES;
 pub use admission::{Admission, INBOX_GRACE, Load, PATIENCE, Patience};
 pub use arrival::{Arrival, Sender};
 pub use flow::{ENTRY_BYTES, FlowControl, OVERFLOW_BYTES, SharedFlow};

@@ -39,6 +39,33 @@ fn requests(flow: &mut FlowControl) -> Vec<(u64, bool)> {
 }
 
 #[test]
+fn what_a_server_has_buffered_fills_its_mailbox_and_renews_the_reserve_for_system_requests() {
+    let flow = &mut FlowControl::default();
+    let mut mailbox = Admission::new(TWO);
+    let request = crate::processes::behaviour::SystemRequest::Status.write().unwrap();
+    for _ in 0..2 {
+        mailbox.set_buffered(Load { messages: 3, bytes: 0 }, flow);
+        assert_eq!((0..20).filter(|_| mailbox.admits_request(&request)).count(), 8);
+    }
+    assert!(!mailbox.admits_local() && mailbox.admits(INDIRECT, peer(1, 1), flow));
+    assert_eq!(flow.overflow(), ENTRY_BYTES);
+
+    mailbox.set_buffered(Load::default(), flow);
+    assert!(mailbox.has_room());
+    assert_eq!((requests(flow), flow.overflow()), ([(1, HOLD), (1, RESUME)].into(), 0));
+}
+
+#[test]
+fn a_crashed_actor_exceeds_a_mailbox_only_within_its_bound_and_the_budget_of_the_node() {
+    for (budget, bytes) in [(OVERFLOW_BYTES, MAX_DETACHED_BYTES), (5_000, 5_000)] {
+        let flow = &mut FlowControl::new(budget);
+        let mut mailbox = filled(Admission::new(TWO), flow);
+        assert!(mailbox.admits_detached(flow) && mailbox.add(TWO.bytes + bytes, flow));
+        assert!(!mailbox.admits_detached(flow));
+    }
+}
+
+#[test]
 fn a_mailbox_is_full_at_either_limit() {
     let flow = &mut FlowControl::default();
     assert_eq!(filled(Admission::new(TWO), flow).load(), Load { messages: 2, bytes: 2 });

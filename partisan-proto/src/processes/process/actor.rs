@@ -283,10 +283,8 @@ pub struct ActorContext<'a> {
     pub(crate) rtt: Option<&'a RttEstimator>,
     pub(crate) names: &'a Option<NodeNames>,
     pub(crate) status: &'a Option<HostStatus>,
-    /// The limit of the process's mailbox, or zero if the driver has not stated it.
-    pub(crate) mailbox_limit: Load,
-    /// What the node had held for the process's name when it was spawned.
-    pub(crate) early_mail: Option<&'a Load>,
+    /// The inputs that the actor has buffered, and that still count toward the limit of its mailbox.
+    pub(crate) buffered: Load,
     /// Whether the actor's output was congested when this step began.
     pub(crate) is_congested: bool,
     /// What the driver allows, and what this step has asked of it.
@@ -342,8 +340,7 @@ impl<'a> ActorContext<'a> {
             rtt: None,
             names: &None,
             status: &None,
-            mailbox_limit: Load::default(),
-            early_mail: None,
+            buffered: Load::default(),
             is_congested: false,
             schedule: Schedule::default(),
             deadline: None,

@@ -16,7 +16,6 @@ use bytes::Bytes;
 use super::Processes;
 use crate::interface::declaration::is_service;
 use crate::interface::{Context, Delivery};
-use crate::processes::mailbox::Load;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     ConnectionId, Instance, Instant, MonitorId, NodeId, ProcessName, RequestId, Serial, Ticket,
@@ -113,15 +112,6 @@ impl Processes {
 impl EarlyMail {
     pub(crate) const fn has_started(&self) -> bool {
         self.has_started
-    }
-
-    /// The messages and requests that wait for a process of this name.
-    pub(crate) fn load_for(&self, name: &ProcessName) -> Load {
-        let queue = self.queues.get(&Addressee::receiver(name.as_str()));
-        queue.map_or_else(Load::default, |queue| Load {
-            messages: queue.items.len(),
-            bytes: queue.bytes,
-        })
     }
 
     /// Releases everything, and holds nothing from now on.

@@ -7,7 +7,7 @@ use crate::interface::{Context, Transport};
 use crate::monitors::Input;
 use crate::types::ordered::OrderedSet;
 use crate::types::{ChannelId, MonitorId, NodeId, ProcessId, Serial, Target};
-use crate::wire::{Destination, ProcessMessage, ReceiverId, TargetAt};
+use crate::wire::{Destination, ReceiverId};
 
 /// Whom the dropped messages for one node concern.
 #[derive(Debug, Default)]
@@ -94,20 +94,4 @@ impl Processes {
             }
         }
     }
-}
-
-/// Whether a message sets a monitor or a link that must fire at once, instead of waiting for `node`.
-pub(super) fn follows_loss(cx: &Context<'_>, node: NodeId, message: &ProcessMessage) -> bool {
-    if !cx.routes.is_connecting(node) {
-        return false;
-    }
-    let target = match message {
-        ProcessMessage::Monitor { target: TargetAt::Name(name), .. } => {
-            Target::Name(node, name.clone())
-        }
-        ProcessMessage::Monitor { target: TargetAt::Process(to), .. }
-        | ProcessMessage::Link { to, .. } => to.on(node).into(),
-        _ => return false,
-    };
-    cx.routes.has_loss(node, &Destination::of(&target))
 }

@@ -4,7 +4,6 @@
 use alloc::vec::Vec;
 
 use super::limits::Limit;
-use super::losses::follows_loss;
 use super::{Notices, Processes, Registry, SignalOrder, send};
 use crate::config::Config;
 use crate::interface::declaration::is_service;
@@ -147,9 +146,8 @@ impl Host for NodeHost<'_, '_> {
     }
 
     fn can_send(&self, _: Serial, to: NodeId, lane: Lane, message: &ProcessMessage) -> bool {
-        !follows_loss(self.cx, to, message)
-            && (self.cx.routes.control_connection(to).is_some()
-                || self.order.must_wait(self.cx, self.registry, to, lane, message))
+        self.cx.routes.control_connection(to).is_some()
+            || self.order.must_wait(self.cx, self.registry, to, lane, message)
     }
 
     fn max_monitors(&self, node: NodeId, watcher: Serial, target: Serial) -> Option<usize> {

@@ -533,7 +533,9 @@ impl KeyedProcess {
     fn refuse_held(&mut self, cx: &mut ActorContext<'_>) {
         let gate = self.activity().gate();
         let Some(server) = self.server.as_mut().filter(|_| gate != Gate::Open) else { return };
-        for request in server.take_held_requests(self.work.queued(|nested| !gate.admits(nested))) {
+        for request in
+            server.take_held_requests(cx, self.work.queued(|nested| !gate.admits(nested)))
+        {
             self.work.close(request);
             cx.refuse_request(request, Failure::NoProcess);
         }

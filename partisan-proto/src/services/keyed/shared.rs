@@ -76,7 +76,11 @@ pub(super) trait Hosted: Actor {
     fn is_kept(&self) -> bool;
 
     /// Removes and returns each of `requests` that the behavior has deferred and not yet begun.
-    fn take_held_requests(&mut self, requests: Vec<ReplyTo>) -> Vec<ReplyTo>;
+    fn take_held_requests(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        requests: Vec<ReplyTo>,
+    ) -> Vec<ReplyTo>;
 
     /// Makes the behavior reject an undecodable request with an error that proves that it has not
     /// run.
@@ -252,9 +256,13 @@ impl<E: Engine> Hosted for Behaviour<E> {
         self.engine().is_kept()
     }
 
-    fn take_held_requests(&mut self, mut requests: Vec<ReplyTo>) -> Vec<ReplyTo> {
+    fn take_held_requests(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        mut requests: Vec<ReplyTo>,
+    ) -> Vec<ReplyTo> {
         requests.sort_unstable();
-        Self::take_held_requests(self, |request| requests.binary_search(request).is_ok())
+        Self::take_held_requests(self, cx, |request| requests.binary_search(request).is_ok())
     }
 
     fn mark_refusals(&mut self) {

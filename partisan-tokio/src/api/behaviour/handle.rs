@@ -292,12 +292,8 @@ impl<P: Protocol> ServerHandle<P> {
     /// backpressure from the send queue or the mailbox. Errors are logged.
     ///
     /// While a member is about to connect, up to 256 KiB of casts are queued for it, in order with
-    /// calls and signals. Further casts are dropped, and so are the queued ones if the member does
-    /// not connect or this node shuts down first. Each loss counts in `casts_lost`.
-    ///
-    /// A dropped cast fires the monitors and waiting links of its server, and calls to that server
-    /// fail for the rest of the wait. They must address it as the cast does, because only its node
-    /// knows which process has a name. After losses for 1,024 servers, the whole wait ends.
+    /// calls and signals. Further casts wait until it has connected. If it fails to, they are lost,
+    /// count in `casts_lost`, and fire the monitors and waiting links of their servers.
     ///
     /// While a session on demand opens, up to 256 KiB of casts are queued for its node, in order
     /// with later calls, messages and signals. A graceful shutdown sends them. A cast that needs
@@ -305,7 +301,7 @@ impl<P: Protocol> ServerHandle<P> {
     ///
     /// # Limits
     ///
-    /// The casts that wait for sessions are limited to 16 MiB for all nodes together. A cast waits
+    /// The casts for sessions on demand are limited to 16 MiB for all nodes together. A cast waits
     /// if the queue of its session on demand is full. While `on_demand.max_sessions - 1` sessions
     /// are opening, one that needs another waits until its dial ends. A relayed send may overtake
     /// queued casts.
@@ -314,13 +310,10 @@ impl<P: Protocol> ServerHandle<P> {
     /// from concurrent tasks do not take turns, and are lost if their session does not open within
     /// `on_demand.timeout`.
     ///
-    /// A server that is suspended or starting buffers as much as its mailbox would, and at least
-    /// 1,024 inputs, unless you set `max_held`. Beyond that, it drops casts with a warning and
-    /// refuses calls, but still handles system requests. A full mailbox still accepts up to eight
-    /// system requests.
-    ///
-    /// `resume` returns before the buffered casts are handled, and a node shutdown can discard
-    /// them. To wait for them, call the server or `stop` it first.
+    /// A server that is suspended or starting buffers 1,024 inputs in addition to its mailbox. Then
+    /// casts wait and calls are refused, but it still handles system requests, up to eight at a time.
+    /// So resume it from another task than the one that casts. `resume` returns before the buffered
+    /// casts are handled. To wait for them, call the server.
     ///
     /// # Cancel safety
     /// If the future is dropped, the cast is sent whole or not at all. The first poll can return

@@ -256,7 +256,7 @@ impl Node {
     /// mailbox. Errors are logged.
     ///
     /// While a member is about to connect, these messages are queued
-    /// [like casts](crate::behaviour::ServerHandle::cast), within 256 KiB of their own.
+    /// [like casts](crate::behaviour::ServerHandle::cast).
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     #[doc(hidden)]

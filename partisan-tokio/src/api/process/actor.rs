@@ -169,6 +169,9 @@ pub(super) struct ActorTask {
 #[derive(Default)]
 pub(super) struct Waits {
     pub(super) effects: FuturesUnordered<Wait>,
+    /// A future holds a clone of this while it offers its message to the event loop. Only then is it
+    /// not cancel safe.
+    pub(super) offers: Arc<()>,
     timer: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
@@ -209,7 +212,6 @@ pub(crate) fn actor_task(
     runner.share_status(&driver.host_status);
     runner.cooperate(&driver.host_status);
     runner.promise_wakeups();
-    runner.set_mailbox_limit(process.state().mailbox.limit());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
     let mailbox = Arc::clone(&process.state().mailbox);
@@ -230,7 +232,7 @@ pub(crate) fn actor_task(
     });
 
     let code = async move {
-        actor.start();
+        actor.step(Runner::start);
         loop {
             if let Some(reason) = poll_fn(|task| actor.poll(task)).await {
                 return reason;
@@ -249,13 +251,6 @@ pub(crate) fn actor_task(
 }
 
 impl ActorTask {
-    fn start(&mut self) {
-        if let Some(load) = self.process.state().early_mail.lock().take() {
-            self.runner.expect_early_mail(*load);
-        }
-        self.step(Runner::start);
-    }
-
     /// Runs steps and performs their effects until the actor exits. Returns the exit reason, or
     /// `None` if the actor must move to the event loop.
     #[inline]
@@ -433,6 +428,12 @@ impl ActorTask {
         if runner.backlog() != backlog {
             process.state().mailbox.set_backlog(runner.backlog());
         }
+        if let Some(buffered) = runner.buffered() {
+            process
+                .state()
+                .mailbox
+                .update(|admission, flow| admission.set_buffered(buffered, flow));
+        }
         // Publish now, because an async handler may start in a step without effects, after which the task sleeps.
         if effects.is_empty() {
             self.publish_activity();
@@ -514,8 +515,12 @@ impl ActorTask {
         // Fence the fast path, so that no message overtakes the rest of this step's effects.
         let is_fenced = effects.len() > 1 && Scope::of(&effects) == Scope::Node;
         let fence = is_fenced.then(|| operations.fence());
+        let can_flush = self.waits.is_none() && self.runner.output().flush_at().is_some();
         let mut dispatcher = self.dispatcher(Some(event_loop));
         effects.into_iter().for_each(|effect| dispatcher.perform(effect));
+        if can_flush {
+            dispatcher.flush();
+        }
         while dispatcher.retry() {}
         let Dispatcher(Performer { children, .. }) = dispatcher;
         drop(fence);
@@ -528,6 +533,10 @@ impl ActorTask {
             self.dispatcher(None).poll();
             if self.runner.output().is_idle() {
                 return self.waits = None;
+            }
+
+            if self.cancel_waits_for_flush() {
+                return self.needs_loop = true;
             }
 
             if self.runner.output().has_retries() {
@@ -564,6 +573,17 @@ impl ActorTask {
                 }
             }
         }
+    }
+
+    /// Cancels the waits of a crashed actor, if its output must be flushed now. Returns whether it must.
+    fn cancel_waits_for_flush(&mut self) -> bool {
+        let flush_at = self.runner.output().flush_at();
+        let can_flush = flush_at.is_some_and(|at| at <= self.process.node().driver.clock())
+            && self.waits.as_ref().is_none_or(|waits| Arc::strong_count(&waits.offers) == 1);
+        if can_flush {
+            self.waits = None;
+        }
+        can_flush
     }
 
     #[inline]

@@ -7,7 +7,9 @@ use std::task::Poll;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use partisan_proto::driver::host::{Attempt, EffectDriver, Obstacle, Output, Place, caught};
+use partisan_proto::driver::host::{
+    Attempt, EffectDriver, Obstacle, Output, Place, Sender, caught,
+};
 use partisan_proto::interface::{self, Broadcast, Lane, ProcessAct};
 use partisan_proto::processes::behaviour::Report;
 use partisan_proto::processes::{Actor, Effect};
@@ -15,13 +17,14 @@ use partisan_proto::types::{RequestId, Serial};
 use partisan_proto::wire::Destination;
 use partisan_proto::{CommandError, ExitReason, Instant, NodeId, ProcessName, Signal};
 
-use super::actor::{ActorTask, actor_task};
+use super::actor::{ActorTask, Waits, actor_task};
 use super::spawn::ChildTask;
 use crate::api::Node;
 use crate::api::process::Process;
 use crate::api::sending::SendOptions;
 use crate::driver::connections::PeerLane;
 use crate::driver::event_loop::EventLoop;
+use crate::driver::on_demand::CastOutcome;
 use crate::driver::processes::spawn::Task;
 use crate::types::error::{NodeError, SendError};
 
@@ -86,6 +89,16 @@ impl EffectDriver for Performer<'_> {
             Err(SendError::Command(error)) => Attempt::Refused(error),
             Ok(true) | Err(_) => Attempt::Done,
         }
+    }
+
+    fn send_detached(&mut self, send: &interface::Send) -> Attempt {
+        let node = self.node();
+        let mailbox = node.driver.mailboxes.find(&send.destination).filter(|_| send.to == node.id);
+        if mailbox.is_some_and(|it| !it.update(|admission, flow| admission.admits_detached(flow))) {
+            return Attempt::Blocked(Obstacle::Receiver);
+        }
+        let Some(event_loop) = &mut self.event_loop else { unreachable!("see `perform_in`") };
+        event_loop.send_from(Sender::Detached, send.clone()).into()
     }
 
     fn send_to_itself(&mut self, send: interface::Send) {
@@ -230,9 +243,12 @@ impl EffectDriver for Performer<'_> {
     }
 
     fn wait(&mut self, place: Place, obstacle: Obstacle) {
-        let Some(effect) = self.actor.runner.output().get(place) else { return };
         let node = self.node().clone();
-        let mut turn = wait_for_capacity(self.actor, place, effect);
+        let ActorTask { runner, waits, .. } = &mut *self.actor;
+        let Some(effect) = runner.output().get(place) else { return };
+        let waits = waits.get_or_insert_default();
+        let sender = runner.output().sender();
+        let mut turn = wait_for_capacity(node.clone(), sender, waits, place, effect);
         // If the receiver pauses this send while it waits for the connection, report that once.
         if let (Effect::Send(send), Obstacle::Connection) = (effect, obstacle) {
             let to = send.to;
@@ -245,14 +261,19 @@ impl EffectDriver for Performer<'_> {
                 until_held.await.unwrap_or((place, Waited::Held(turn)))
             });
         }
-        self.actor.waits.get_or_insert_default().effects.push(turn);
+        waits.effects.push(turn);
     }
 }
 
 /// Waits until an effect's destination has capacity. For a message or a broadcast the future also
 /// sends it, so that it does not lose its place in the queue of waiting senders.
-fn wait_for_capacity(actor: &ActorTask, place: Place, effect: &Effect) -> Wait {
-    let node = actor.process.node().clone();
+fn wait_for_capacity(
+    node: Node,
+    sender: Sender,
+    waits: &Waits,
+    place: Place,
+    effect: &Effect,
+) -> Wait {
     // Only errors from the core are reported. Others, such as `Stopped`, count as done.
     let done = move |result| match result {
         Err(SendError::Command(error)) => (place, Waited::Done(Err(error))),
@@ -262,11 +283,17 @@ fn wait_for_capacity(actor: &ActorTask, place: Place, effect: &Effect) -> Wait {
     match effect {
         Effect::Send(send) => {
             let send = send.clone();
-            let sender = actor.runner.output().sender();
             let can_queue = sender.may_queue(&node.driver.published.load().routes, &send);
+            let offer = can_queue.then(|| Arc::clone(&waits.offers));
             Box::pin(async move {
-                if can_queue && Box::pin(node.queue_cast(sender, send.clone())).await {
-                    return done(Ok(()));
+                if let Some(offer) = offer {
+                    let outcome = Box::pin(node.offer_cast(sender, send.clone())).await;
+                    drop(offer);
+                    match outcome {
+                        CastOutcome::Accepted => return done(Ok(())),
+                        CastOutcome::Refused => {}
+                        CastOutcome::Blocked(_) => node.driver.after_connecting(send.to).await,
+                    }
                 }
                 let options = options_of(&send);
                 done(node.send_bytes(send.to, send.payload, &options).await)

@@ -389,10 +389,10 @@ impl Process {
     ///
     /// If a monitor or link of this process waits for a member that is about to connect, up to
     /// 256 KiB of such messages are queued behind it, even if the future is dropped. Beyond that, this
-    /// waits for the member, for `connections.handshake_timeout` at most. If a queued message is lost,
+    /// waits until the member has connected or failed to. If a queued message is lost,
     /// or such a wait fails or is canceled, this process's monitors at that node fire, and so does its
-    /// link to the destination. Links cover only the default channel. A graceful shutdown waits up to a
-    /// second for the queued messages.
+    /// link to the destination. Links cover only the default channel. A graceful shutdown waits for
+    /// the queued messages.
     ///
     /// A dead member can cause such a wait too. So in a `terminate`, save first, or send with a
     /// deadline.

@@ -14,7 +14,7 @@ use partisan_proto::interface::{Lane, Request, Servant, Server};
 use partisan_proto::types::{
     CallError, ConnectionId, Failure, Instance, ReplyTo, RequestId, Serial, TraceParent,
 };
-use partisan_proto::wire::{CallFrame, Destination, Frame, ServerAt};
+use partisan_proto::wire::{CallFrame, Frame, ServerAt};
 use partisan_proto::{Action, ChannelId, CommandError, Instant, NodeId, Signal};
 
 use super::shard::{OutcomeSender, Shard};
@@ -201,10 +201,6 @@ impl CallDriver for CallAdapter<'_> {
 
     fn awaits_lane(&self, peer: NodeId, lane: Lane) -> bool {
         self.published(|it| it.routes.awaits_lane(peer, lane))
-    }
-
-    fn has_loss(&self, peer: NodeId, destination: &Destination) -> bool {
-        self.published(|it| it.routes.has_loss(peer, destination))
     }
 
     fn on_parked(&mut self, peer: NodeId) {

@@ -7,7 +7,7 @@ use std::{array, iter};
 
 use partisan_proto::config::CallConfig;
 use partisan_proto::driver::call::{CallCounters, Deadline};
-use partisan_proto::interface::{Lane, Routes};
+use partisan_proto::interface::Lane;
 use partisan_proto::types::{Instance, ReplyTo, RequestId, Serial};
 use partisan_proto::{Instant, NodeId};
 
@@ -76,8 +76,8 @@ impl CallTables {
     }
 
     /// For how many requests and replies a shutdown waits.
-    pub(crate) fn unsent_frames(&self, routes: &Routes) -> usize {
-        self.main.table().unsent_frames(routes)
+    pub(crate) fn unsent_frames(&self) -> usize {
+        self.main.table().unsent_frames()
     }
 
     pub(crate) fn has_calls_with(&self, peer: NodeId) -> bool {

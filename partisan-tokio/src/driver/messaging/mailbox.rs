@@ -491,11 +491,6 @@ impl MailboxQueue {
         self.state.lock().admission.load()
     }
 
-    /// The load at which the mailbox is full.
-    pub(crate) fn limit(&self) -> Load {
-        self.state.lock().admission.limit()
-    }
-
     /// How many entries are queued, including signals.
     pub(crate) fn entry_count(&self) -> usize {
         self.state.lock().entries.len()

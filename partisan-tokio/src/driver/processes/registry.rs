@@ -254,10 +254,6 @@ impl EventLoop {
             }
         }
 
-        if let Some(load) = self.core.early_mail_for(name) {
-            *state.early_mail.lock() = Some(Box::new(load));
-        }
-
         let entry = ProcessEntry { state: Arc::clone(state), task: None, held: None };
         self.processes.entries.insert(process, entry);
         if let Err(error) = self.execute(Command::Spawn { process, options }) {

@@ -9,7 +9,7 @@ use partisan_proto::types::Serial;
 use partisan_proto::{CommandError, ProcessId, Signal};
 use tokio::sync::oneshot;
 
-use crate::driver::messaging::mailbox::{Load, MailboxQueue, NodeFlow};
+use crate::driver::messaging::mailbox::{MailboxQueue, NodeFlow};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::sync::Mutex;
@@ -34,8 +34,6 @@ pub(crate) struct ProcessState {
     must_end: AtomicBool,
     /// The number of the actor's running handler plus one, or zero if none runs.
     running_handler: AtomicU64,
-    /// What the node had held for the process's name, until its actor starts. Boxed, because few have any.
-    pub(crate) early_mail: Mutex<Option<Box<Load>>>,
     expected: Mutex<Result<HashMap<u64, Expected, BuildIdHasher>, Gone>>,
 }
 
@@ -81,7 +79,6 @@ impl ProcessState {
             workload: Default::default(),
             must_end: AtomicBool::new(false),
             running_handler: AtomicU64::new(0),
-            early_mail: Mutex::default(),
             expected: Mutex::new(Ok(HashMap::default())),
         }
     }

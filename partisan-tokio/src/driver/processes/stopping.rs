@@ -66,9 +66,9 @@ impl StopView for View<'_> {
     }
 
     fn unsent(&self) -> Unsent {
-        let EventLoop { connections, driver, core, .. } = self.event_loop;
+        let EventLoop { connections, driver, .. } = self.event_loop;
         let bytes = Unsent::bytes_of(connections.values().map(|it| it.queue.load()));
-        Unsent { bytes, calls: driver.calls.unsent_frames(core.routes()) }
+        Unsent { bytes, calls: driver.calls.unsent_frames() }
     }
 
     fn has_functions(&self) -> bool {

@@ -17,7 +17,7 @@ fn at(node: NodeId, text: &str) -> Target {
 }
 
 /// A crash is reported even while the actor's output is blocked by a receiver that does not read.
-/// None of that output arrives after the `Down` signal.
+/// All of that output arrives before the receiver's own `Down` signal.
 pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     const COUNT: usize = 1_000;
     let is_known = Arc::new(AtomicBool::new(false));
@@ -29,9 +29,7 @@ pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         panic!("a bug");
     });
 
-    // A connection in `World` accepts all messages of one step, so only the local receiver is sure
-    // to lose some.
-    let slow = |max_count: usize| {
+    let slow = || {
         let log = log.clone();
         let reads = Arc::clone(&is_known);
         let is_full = Arc::clone(&is_known);
@@ -49,19 +47,15 @@ pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
                 cx.call(at(a, "server").into(), Bytes::new(), None);
             }
             Some(Input::Signal(Signal::Answer { .. })) => {
-                log.push(format!(
-                    "as many as fit: {}, after down: {}",
-                    count <= max_count,
-                    at_down != Some(count)
-                ));
+                log.push(format!("{at_down:?} before down, {count} in all"));
             }
             _ if reads.load(Ordering::SeqCst) => {}
             _ => _ = cx.send_after(Duration::from_millis(20), cx.me(), Bytes::new()),
         });
         slow.full_while(move || !is_full.load(Ordering::SeqCst))
     };
-    let near = slow(COUNT - 1);
-    let far = slow(COUNT);
+    let near = slow();
+    let far = slow();
 
     // Once both receivers are ready, the watcher triggers the crash. They read only after its
     // `Down`.
@@ -79,7 +73,7 @@ pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         (1, "slow", far),
     ];
     let ready = "message nothing";
-    let end = "as many as fit: true, after down: false";
+    let end = "Some(1000) before down, 1000 in all";
     Case { processes, expected: vec![ready, ready, "down panicked: a bug", end, end], stops: None }
 }
 

@@ -1,5 +1,7 @@
 //! What a send has accepted arrives, or its sender is told.
 
 mod acknowledged;
+mod bounds;
+mod floods;
 mod groups;
 mod handles;

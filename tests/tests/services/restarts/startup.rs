@@ -129,14 +129,14 @@ fn a_server_gets_all_held_casts_before_later_ones_even_beyond_its_mailbox() {
 }
 
 #[test]
-fn an_explicit_max_held_also_limits_the_held_casts() {
+fn an_explicit_max_held_drops_no_held_cast() {
     Sweep::new(0..1).once().run(async |simulation| -> Outcome {
         let start = async |node: &Node, runs| {
             let worker = AsyncServerProcess::of_async(Worker(runs, ms(0))).max_held(2);
             node.start_server_with(worker_name(), worker).await?;
             Ok(())
         };
-        assert_eq!(held_casts(&simulation, start).await?, [0, 1, MANY]);
+        assert!(held_casts(&simulation, start).await? == Vec::from_iter(0..=MANY));
         Ok(())
     });
 }

@@ -375,7 +375,7 @@ fn a_suspended_server_handles_only_system_requests() {
 }
 
 #[test]
-fn a_suspended_server_buffers_a_bounded_number_of_inputs() {
+fn a_suspended_server_keeps_the_inputs_beyond_its_buffer() {
     let mut solo = running();
     ask::<()>(&mut solo, SystemRequest::Suspend);
 
@@ -389,14 +389,13 @@ fn a_suspended_server_buffers_a_bounded_number_of_inputs() {
     });
     solo.run();
 
-    assert_eq!(solo.take_reply(request), Some(Err(Failure::Overloaded)));
-    assert_eq!(ask::<Status>(&mut solo, SystemRequest::Status).statistics.dropped, 1);
+    assert_eq!(solo.take_reply(request), None);
+    let statistics = ask::<Status>(&mut solo, SystemRequest::Status).statistics;
+    assert_eq!((statistics.held, statistics.dropped), (DEFAULT_HELD as u64 + 2, 0));
 
     ask::<()>(&mut solo, SystemRequest::Resume);
-
-    // The buffered casts, and the signal, which is kept even beyond the limit.
-    assert_eq!(log(&solo).len(), DEFAULT_HELD + 1);
-    assert!(log(&solo)[DEFAULT_HELD].starts_with("info Exit"));
+    assert_eq!(log(&solo).len(), DEFAULT_HELD + 3);
+    assert!(log(&solo)[DEFAULT_HELD + 2].starts_with("info Exit"));
 }
 
 #[test]
@@ -650,7 +649,7 @@ fn an_unhandled_message_is_reported_and_ignored() {
 }
 
 #[test]
-fn max_held_limits_the_inputs_of_a_suspended_server() {
+fn max_held_limits_the_requests_of_a_suspended_server() {
     let mut solo = Solo::start(ServerProcess::new(Script::default()).max_held(2));
     ask::<()>(&mut solo, SystemRequest::Suspend);
 
@@ -663,10 +662,10 @@ fn max_held_limits_the_inputs_of_a_suspended_server() {
 
     cast(&mut solo, "e", Do::Nothing);
     solo.run();
-    assert_eq!(reports(&mut solo), [Report::InputsDropped { held: 2 }]);
+    assert_eq!(reports(&mut solo), []);
 
     ask::<()>(&mut solo, SystemRequest::Resume);
-    assert_eq!(log(&solo), ["cast a", "cast b"]);
+    assert_eq!(log(&solo), ["cast a", "cast b", "cast c", "cast e"]);
 }
 
 #[test]

@@ -1,14 +1,18 @@
 //! Buffers ("holds") the inputs that a behavior cannot handle yet, and drains them.
 //!
 //! A held input is *due* when the behavior is running and no handler is pending.
+//!
+//! A behavior that does not run must empty its mailbox to find system requests. So the inputs beyond
+//! its own limit count toward that of the mailbox, whose senders then wait.
 
 use bytes::Bytes;
 
 use super::{Behaviour, Engine, MAX_HELD_BYTES, Phase, bytes_of};
 use crate::interface::Signal;
-use crate::processes::behaviour::{Protocol, Report};
+use crate::processes::behaviour::Protocol;
 use crate::processes::call::CallClass;
 use crate::processes::envelope::{self, RequestKind};
+use crate::processes::mailbox::Load;
 use crate::processes::process::stopping::{is_immediate_stop, is_queued_stop};
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{Duration, Failure};
@@ -67,7 +71,6 @@ impl<E: Engine> Behaviour<E> {
 
     /// Handles the first held input, which must be due.
     pub(crate) fn take_due_input(&mut self, cx: &mut ActorContext<'_>) {
-        self.has_reported_drop = false;
         self.take_held(cx, 0);
     }
 
@@ -82,6 +85,7 @@ impl<E: Engine> Behaviour<E> {
         }
         self.held_bytes -= bytes_of(&input);
         self.held_requests -= u32::from(matches!(input, Input::Request { .. }));
+        self.publish_excess(cx);
 
         let mark = cx.mark();
         self.dispatch(cx, input);
@@ -131,10 +135,8 @@ impl<E: Engine> Behaviour<E> {
         })
     }
 
-    /// Buffers an input. At the limit, a request is refused and a message dropped, but a signal is
-    /// kept.
+    /// Buffers an input. Only a limit that the application has set refuses a request.
     pub(super) fn hold(&mut self, cx: &mut ActorContext<'_>, input: Input) {
-        let is_full = self.is_buffer_full() && !self.can_hold_like_mailbox(cx, &input);
         match &input {
             _ if is_immediate_stop(&input, cx.me().node) => {
                 self.holds_parent_exit = true;
@@ -144,10 +146,11 @@ impl<E: Engine> Behaviour<E> {
                 self.statistics.held += 1;
                 self.holds_queued_stop = true;
             }
-            Input::Request { reply_to, .. } if is_full => {
+            Input::Request { reply_to, .. }
+                if self.is_max_held_explicit && self.is_buffer_full() =>
+            {
                 return cx.refuse_request(*reply_to, Failure::Overloaded);
             }
-            Input::Message { .. } if is_full => return self.on_dropped(cx),
             Input::Message { .. } | Input::Request { .. } => self.statistics.held += 1,
             Input::Signal(_) => {
                 self.holds_parent_exit |= self.parent_exit_reason(cx, &input).is_some();
@@ -157,6 +160,7 @@ impl<E: Engine> Behaviour<E> {
         self.held_requests += u32::from(matches!(input, Input::Request { .. }));
         self.held_bytes += bytes_of(&input);
         self.held.push_back(input);
+        self.publish_excess(cx);
     }
 
     #[inline]
@@ -164,26 +168,12 @@ impl<E: Engine> Behaviour<E> {
         self.statistics.held >= self.max_held as u64 || self.held_bytes >= MAX_HELD_BYTES
     }
 
-    /// A behavior that does not run must empty its mailbox to find system requests, so the buffer
-    /// takes the mailbox's place.
-    ///
-    /// A starting node releases all mail for a name at once, however full that makes the mailbox. Those
-    /// messages have no sender left that could wait or retry, so they get capacity of their own.
-    fn can_hold_like_mailbox(&self, cx: &ActorContext<'_>, input: &Input) -> bool {
-        let is_starting = matches!(self.phase, Phase::Waiting | Phase::Beginning);
-        let early = cx.early_mail.filter(|_| is_starting && matches!(input, Input::Message { .. }));
-        let early = early.copied().unwrap_or_default();
-        self.phase != Phase::Running
-            && !self.is_max_held_explicit
-            && self.statistics.held
-                < cx.mailbox_limit.messages.saturating_add(early.messages) as u64
-            && self.held_bytes < cx.mailbox_limit.bytes.saturating_add(early.bytes)
-    }
-
-    fn on_dropped(&mut self, cx: &mut ActorContext<'_>) {
-        self.statistics.dropped += 1;
-        if !core::mem::replace(&mut self.has_reported_drop, true) {
-            cx.report(Report::InputsDropped { held: self.statistics.held });
-        }
+    /// Tells the driver how much is buffered beyond the limit.
+    #[inline]
+    pub(super) const fn publish_excess(&self, cx: &mut ActorContext<'_>) {
+        cx.buffered = Load {
+            messages: (self.statistics.held as usize).saturating_sub(self.max_held),
+            bytes: self.held_bytes.saturating_sub(MAX_HELD_BYTES),
+        };
     }
 }

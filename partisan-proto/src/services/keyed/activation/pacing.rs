@@ -217,7 +217,7 @@ impl KeyedProcess {
     /// Fails the due request with `Overloaded` without running it, and moves on to the next input.
     fn shed(&mut self, cx: &mut ActorContext<'_>, request: ReplyTo, limit: Limit) {
         self.end_wait(cx);
-        self.server.iter_mut().for_each(|server| _ = server.take_held_requests(vec![request]));
+        self.server.iter_mut().for_each(|server| _ = server.take_held_requests(cx, vec![request]));
         self.work.close(request);
         self.kind.counts.note_shed(limit);
         cx.refuse_request(request, Failure::Overloaded);

@@ -131,18 +131,14 @@ impl Upload {
         failure.into_iter().for_each(|failure| self.failures.push(failure));
     }
 
-    pub(super) fn has_monitor_or_link(&self) -> bool {
-        self.guard != Guard::Call
-    }
-
     /// Whether all rows have arrived, or their sender knows that they may not have.
     pub(super) fn has_ended(&self) -> bool {
         self.stored.len() == self.rows || self.failures.len() > 0
     }
 
-    /// On a healthy network, only a burst may fail.
+    /// On a healthy network, all rows arrive.
     pub(super) fn is_right(&self) -> bool {
-        self.has_ended() && (self.rows == BURST || self.failures.len() == 0)
+        self.stored.len() == self.rows && self.failures.len() == 0
     }
 }
 

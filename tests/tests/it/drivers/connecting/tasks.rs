@@ -5,7 +5,7 @@ use std::error::Error;
 use futures_util::FutureExt;
 use partisan_proto::config::OnDemandConfig;
 use partisan_proto::processes::behaviour::ServerRef;
-use partisan_proto::{CommandError, Config, Duration, ExitReason, NodeId, ProcessId, Signal};
+use partisan_proto::{CommandError, Config, ExitReason, NodeId, ProcessId, Signal};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tests::tcp_config;
@@ -16,7 +16,7 @@ use partisan_tokio::{CallError, Node, SendError, SendOptions};
 use tokio::time::{Instant, sleep_until};
 
 use super::super::DEADLINE;
-use super::super::scripted::{Log, name};
+use super::super::scripted::Log;
 use super::idioms::{BURST, Upload, Way, row};
 use super::{Numbers, SECOND, TIMEOUT, cast, client, config, ms, server};
 
@@ -38,7 +38,7 @@ fn is_unsent<T>(result: Result<T, RequestError>, node: NodeId) -> bool {
 }
 
 #[test]
-fn a_dead_member_delays_no_send_or_cast_and_its_calls_only_once() {
+fn a_dead_member_delays_no_send_and_its_casts_and_calls_only_once() {
     const CASTS: u64 = 4_000;
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let (cluster, dead) = with_dead_member(&simulation).await?;
@@ -51,23 +51,23 @@ fn a_dead_member_delays_no_send_or_cast_and_its_calls_only_once() {
         assert_eq!(node.try_send(dead.node, &(), &SendOptions::default()), refused);
         node.send(dead.node, &(), &SendOptions::default().relay()).await?;
         node.rpc_cast(dead.node, "any", &(), DEADLINE).await?;
-        for _ in 0..CASTS {
-            server.cast(&1).await;
-        }
         let actor = client(&Log::default(), move |cx| {
             (0..10).for_each(|_| cast(cx, dead, 1));
             cx.end(ExitReason::Normal);
         });
         node.monitor(node.spawn_actor(actor).await?).await?.down().await;
         assert!(began.elapsed().is_zero());
-        assert!((10..CASTS / 2).contains(&node.counters().casts_lost));
 
-        // Only the server that has lost casts fails at once.
-        assert!(is_unsent(server.call(&()).await, dead.node));
-        let server = node.server(ServerRef::<Numbers>::named(dead.node, name("other")));
         assert!(is_unsent(server.call_with(&(), ms(100)).await, dead.node));
         assert!((ms(100)..ms(102)).contains(&began.elapsed()));
-        assert!(is_unsent(server.call_with(&(), DEADLINE).await, dead.node));
+        let casts = async {
+            for _ in 0..CASTS {
+                server.cast(&1).await;
+            }
+            assert!(began.elapsed() > SECOND, "the casts beyond the queue's bound wait");
+        };
+        let ((), called) = tokio::join!(casts, server.call_with(&(), DEADLINE));
+        assert!(is_unsent(called, dead.node));
         assert!(began.elapsed() <= TIMEOUT);
 
         let later = Instant::now();
@@ -108,7 +108,7 @@ fn group_sends_and_publications_do_not_wait_for_a_member() {
 }
 
 #[test]
-fn a_shutdown_counts_the_casts_to_a_dead_member_and_does_not_wait_for_them() {
+fn a_shutdown_counts_the_casts_to_a_dead_member_when_its_dial_has_failed() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let (cluster, dead) = with_dead_member(&simulation).await?;
         let node = cluster.node(2);
@@ -118,8 +118,34 @@ fn a_shutdown_counts_the_casts_to_a_dead_member_and_does_not_wait_for_them() {
 
         let began = Instant::now();
         node.shutdown().await;
-        assert!(began.elapsed() < ms(100), "{:?}", began.elapsed());
+        assert!(began.elapsed() <= TIMEOUT, "{:?}", began.elapsed());
         assert_eq!(node.counters().casts_lost, 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_shutdown_sends_the_casts_to_a_connecting_member() {
+    Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = LocalCluster::builder(3).driver(simulation.driver()).start().await?;
+        let served = Log::default();
+        let target = cluster.node(1).spawn_actor(server(&served)).await?;
+        let log = served.clone();
+        cluster.node(1).register_function("log", move |(): ()| {
+            log.push("run");
+            async { Ok::<_, ()>(()) }
+        })?;
+        _ = simulation.network().clone().latency(ms(50), ms(50));
+        learn_of_member(&cluster).await?;
+
+        let node = cluster.node(2);
+        match simulation.seed() {
+            0 => node.server(ServerRef::<Numbers>::new(target)).cast(&1).await,
+            _ => node.rpc_cast(target.node, "log", &(), DEADLINE).await?,
+        }
+        node.shutdown().await;
+        sleep_until(Instant::now() + SECOND).await;
+        assert_eq!(served.len(), 1);
         Ok(())
     });
 }
@@ -251,42 +277,33 @@ async fn learn_of_member(cluster: &LocalCluster) -> Outcome {
 }
 
 #[test]
-fn heartbeats_displace_no_cast_and_fail_no_call_or_link_to_another_process() {
+fn a_full_queue_and_a_dropped_cast_fail_no_call_link_or_monitor() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = LocalCluster::builder(3).driver(simulation.driver()).start().await?;
-        let [served, heartbeats] = [Log::default(), Log::default()];
+        let served = Log::default();
         let target = cluster.node(1).spawn_actor(server(&served)).await?;
-        let listener = cluster.node(1).spawn_actor(server(&heartbeats)).await?;
         let node = cluster.node(2);
-        let task = node.attach(SpawnOptions::default()).await?;
+        let mut task = node.attach(SpawnOptions::default().trap_exit()).await?;
+        _ = simulation.network().clone().latency(ms(10), ms(10));
         learn_of_member(&cluster).await?;
 
         task.link(target).await;
-        let mut exit = node.monitor(task.id()).await?;
-        for round in 0..BURST {
-            node.cast(listener, &row()).await;
-            let hurried = SendOptions::default().deadline(Duration::ZERO);
-            assert_eq!(task.send_on(listener, &row(), &hurried).await.is_ok(), round < BURST / 2);
+        task.monitor(target).await;
+        let mut accepted = 0;
+        while tokio::time::timeout(ms(1), node.cast(target, &row())).await.is_ok() {
+            accepted += 1;
         }
-        let [listener, target] =
-            [listener, target].map(|it| node.server(ServerRef::<Numbers>::new(it)));
-        listener.cast(&1).await;
-        target.cast(&2).await;
-        assert!(is_unsent(listener.call(&()).await, cluster.node(1).id()));
-        target.call(&()).await?;
+        node.server(ServerRef::<Numbers>::new(target)).call(&()).await?;
 
-        listener.call(&()).await?;
-        assert_eq!(served.lines(), ["cast 2", "request"]);
-        assert_eq!(heartbeats.lines()[BURST..], ["cast 1", "request"]);
-        assert!(tokio::time::timeout(TIMEOUT, exit.down()).await.is_err());
+        assert_eq!((accepted, served.len()), (BURST / 2, BURST / 2 + 1));
+        assert!(tokio::time::timeout(TIMEOUT, task.receive()).await.is_err());
         Ok(())
     });
 }
 
-/// In real time, the wait can end between a loss and a call, so a call alone confirms nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn monitors_and_links_report_each_loss_while_a_member_connects_over_tcp() -> Outcome {
-    for upload in Upload::all(&Way::ALL).filter(Upload::has_monitor_or_link) {
+async fn nothing_is_lost_while_a_member_connects_over_tcp() -> Outcome {
+    for upload in Upload::all(&Way::ALL) {
         let cluster =
             LocalCluster::builder(3).config(tcp_config(Config::default())).start().await?;
         let store = cluster.node(1).spawn_actor(upload.store()).await?;
@@ -371,29 +388,6 @@ fn a_dead_member_holds_up_a_watched_sender_only_once() {
         }
         assert!(began.elapsed() <= TIMEOUT);
         assert!(matches!(sender.receive().await, Some(Input::Signal(Signal::Down { .. }))));
-        Ok(())
-    });
-}
-
-#[test]
-fn casts_to_thousands_of_others_break_no_link_and_fail_no_call() {
-    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
-        let cluster = LocalCluster::builder(3).driver(simulation.driver()).start().await?;
-        let store = cluster.node(1).spawn_actor(server(&Log::default())).await?;
-        let node = cluster.node(2);
-        let mut bystander = node.attach(SpawnOptions::default().trap_exit()).await?;
-        learn_of_member(&cluster).await?;
-
-        let mut last = node.monitor((store.node, name("session-1499"))).await?;
-        bystander.link(store).await;
-        let text = "x".repeat(4 << 10);
-        for session in 0..1_500 {
-            node.cast((store.node, name(&format!("session-{session}"))), &text).await;
-        }
-        assert!(node.counters().casts_lost > 1_400);
-        node.server(ServerRef::<Numbers>::new(store)).call(&()).await?;
-        assert_eq!(last.down().await.reason, ExitReason::NoConnection);
-        assert!(tokio::time::timeout(TIMEOUT, bystander.receive()).await.is_err());
         Ok(())
     });
 }

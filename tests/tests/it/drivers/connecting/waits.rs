@@ -381,25 +381,23 @@ fn plain_sends_and_the_library_do_not_wait_for_a_member() {
 }
 
 #[test]
-fn casts_beyond_the_bound_are_counted_and_hold_up_no_actor_and_no_shutdown() {
+fn casts_beyond_the_bound_wait_for_the_dial_and_are_counted_if_it_fails() {
     const CASTS: u64 = 5_000;
-    let (mut world, [_, silent]) = with_silent_member(mesh());
+    let (mut world, [contact, silent]) = with_silent_member(mesh());
     let inputs = Log::default();
     let flood = client(&inputs, move |cx| {
-        (0..CASTS).for_each(|_| cast(cx, silent, 1));
         cx.monitor(silent);
-        call(cx, silent, Lane::default(), MINUTE);
-        cx.end(ExitReason::Normal);
+        (0..CASTS).for_each(|_| cast(cx, silent, 1));
+        call(cx, contact, Lane::default(), MINUTE);
     });
-    let flood = world.spawn(2, flood).unwrap();
+    world.spawn(2, flood).unwrap();
     world.run_for(MOMENT);
-    assert!(!world.processes(2).contains(&flood));
-    let dropped = world.process_traffic(2).casts_lost;
-    assert!((1..CASTS / 2).contains(&dropped), "{dropped}");
+    assert_eq!(inputs.lines(), ["answer nothing"]);
+    assert_eq!(world.process_traffic(2).casts_lost, 0);
 
-    world.shut_down(2, MINUTE);
-    world.run_for(MOMENT);
-    assert!(!has_session(&world, 0, 2));
+    world.run_for(TIMEOUT);
+    assert_eq!(inputs.lines(), ["answer nothing", "down no connection"]);
+    assert_eq!(world.process_traffic(2).casts_lost, CASTS);
 }
 
 #[test]
@@ -429,24 +427,6 @@ fn waiting_calls_leave_half_of_the_limit_to_other_nodes() {
 
     assert_eq!(without_nodes(&inputs), ["NotSent NotYetConnected"; 3]);
     assert_eq!(timed_call(&mut world, 2, contact, Lane::default(), MINUTE).0, "answer nothing");
-}
-
-#[test]
-fn an_actor_s_message_beyond_the_bound_ends_the_wait_so_that_its_monitor_fires() {
-    let (mut world, [_, silent]) = with_silent_member(mesh());
-    let [first, second] = [Log::default(), Log::default()];
-    let ask = move |cx: &mut ActorContext<'_>| {
-        cx.monitor(silent);
-        cx.send(&silent.into(), vec![1; 256 << 10].into());
-    };
-    world.spawn(2, client(&first, ask)).unwrap();
-    world.run_for(MOMENT);
-    assert_eq!((first.len(), world.process_traffic(2).casts_lost), (0, 0));
-
-    world.spawn(2, client(&second, ask)).unwrap();
-    world.run_for(MOMENT);
-    assert_eq!([first.lines(), second.lines()], [["down no connection"]; 2]);
-    assert_eq!(world.process_traffic(2).casts_lost, 2);
 }
 
 #[test]
@@ -483,29 +463,4 @@ fn no_loss_is_silent_if_the_session_opens_and_its_lane_does_not() {
             assert_eq!(world.violations(), []);
         }
     }
-}
-
-#[test]
-#[ignore = "long tier"]
-fn a_dropped_cast_fails_only_its_destination_until_too_many_have_failed() {
-    let (mut world, [_, silent]) = with_silent_member(mesh());
-    let other = move |serial: u64| ProcessId { serial: Serial(1_000 + serial), ..silent };
-    let inputs = Log::default();
-    let flood = client(&inputs, move |cx| {
-        (0..5_000).for_each(|_| cast(cx, silent, 1));
-        (1..1 << 16).for_each(|serial| cast(cx, other(serial), 1));
-        for process in [silent, other(0)] {
-            cx.monitor(process);
-            cx.link(process);
-            call(cx, process, Lane::default(), MINUTE);
-        }
-    });
-    world.spawn(2, flood).unwrap();
-    world.run_for(2 * MOMENT);
-    let failures = ["down no connection", "exit no connection", "NotSent NotYetConnected"];
-    assert_eq!(without_nodes(&inputs), failures);
-
-    world.spawn(2, client(&Log::default(), move |cx| cast(cx, other(1 << 16), 1))).unwrap();
-    world.run_for(2 * MOMENT);
-    assert_eq!(without_nodes(&inputs), failures.repeat(2));
 }
