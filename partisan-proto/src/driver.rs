@@ -59,6 +59,7 @@
 //! | **Messages** | | |
 //! | retry a send that fails with `QueueFull` or `LaneDown` | messages are lost | [`Command::Send`](crate::Command::Send) |
 //! | name the sender of a message, if it runs processes without a host | messages to a member that is about to connect fail | [`Node::send_from`](crate::Node::send_from) |
+//! | report the casts and plain messages that bypass the node | a broken lane loses them, and fires no monitor | [`Receivers::take_sent_messages`](queues::Receivers::take_sent_messages), [`Receivers::close_fast_path`](queues::Receivers::close_fast_path) |
 //! | bound each mailbox, apply backpressure to its senders, and stop reading if it still overflows | memory use is unbounded | [`mailbox`] |
 //! | tell the node which destinations exist | the node acknowledges messages that nobody receives | [`Node::handle_with`](crate::Node::handle_with) |
 //! | drop messages for processes of another incarnation | a new process receives the messages of an old one | [`process_host`] |
@@ -152,6 +153,7 @@ pub mod queues {
         },
         interface::{
             context::Receivers,
+            declaration::is_unreported_message,
             held::HeldSenders,
             room::{Room, Share, SubscriberState},
         },

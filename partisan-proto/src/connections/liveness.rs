@@ -12,6 +12,8 @@ use super::keep_alive::{Due, KeepAlive, PongMatch, Watch};
 use super::peers::Peers;
 use super::session::Session;
 use super::table::Table;
+use super::unconfirmed::Unconfirmed;
+use crate::channels::LaneId;
 use crate::interface::{Context, Notification, Step, Timer};
 use crate::types::rtt::Rtt;
 use crate::types::{CloseReason, ConnectionId, Duration, Incarnation, Instance, Instant, NodeId};
@@ -28,10 +30,13 @@ const MIN_PONG_TIMEOUT: Duration = Duration::from_millis(100);
 /// A connection that is part of a session.
 #[derive(Debug)]
 pub(crate) struct OpenConnection {
-    slot: Slot,
+    // The fields of a `Slot`, whose padding would leave no room for `unconfirmed`.
+    node: NodeId,
+    lane: LaneId,
     /// The incarnation of the peer.
     incarnation: Incarnation,
     keep_alive: KeepAlive,
+    pub(super) unconfirmed: Unconfirmed,
 }
 
 impl OpenConnection {
@@ -43,15 +48,16 @@ impl OpenConnection {
         incarnation: Incarnation,
     ) -> Self {
         let keep_alive = KeepAlive::new(cx.now, id.is_dialled(), watch(cx, peers, slot));
-        Self { slot, incarnation, keep_alive }
+        let unconfirmed = Unconfirmed::default();
+        Self { node: slot.node, lane: slot.lane_id(), incarnation, keep_alive, unconfirmed }
     }
 
     pub(super) const fn slot(&self) -> Slot {
-        self.slot
+        Slot::new(self.node, self.lane)
     }
 
     pub(super) const fn peer(&self) -> Instance {
-        Instance { node: self.slot.node, incarnation: self.incarnation }
+        Instance { node: self.node, incarnation: self.incarnation }
     }
 
     pub(super) const fn is_suspected(&self) -> bool {
@@ -76,7 +82,7 @@ impl OpenConnection {
     #[inline]
     pub(super) fn on_received(&mut self, cx: &mut Context<'_>, peers: &Peers) {
         let was_suspected = self.keep_alive.on_received(cx.now);
-        if was_suspected && !peers.is_outside_overlay(self.slot.node) {
+        if was_suspected && !peers.is_outside_overlay(self.node) {
             cx.notify(Notification::PeerTrusted { instance: self.peer() });
         }
     }
@@ -146,7 +152,7 @@ impl FailureDetector {
     ) -> Option<CloseReason> {
         // Traffic on other lanes matters only while a membership ping is unanswered.
         let open = table.open(id)?;
-        let slot = open.slot;
+        let slot = open.slot();
         let mut last_received_on_lanes = Instant::ZERO;
         if slot.is_membership()
             && open.keep_alive.is_unanswered()
@@ -188,7 +194,7 @@ impl FailureDetector {
         id: ConnectionId,
     ) {
         let Some(open) = table.open(id) else { return };
-        let silent = open.slot.node;
+        let silent = open.node;
         if peers.is_outside_overlay(silent) {
             return;
         }

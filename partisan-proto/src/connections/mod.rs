@@ -27,6 +27,7 @@
 //! | `contacts.rs` | The dials of nodes to join | The table; reads the peers |
 //! | `handshake/` | One connection's hellos and proofs | Its contact; reads the peers |
 //! | `liveness.rs` | Pings and suspicions | The table; reads the peers |
+//! | `unconfirmed.rs` | Whether a lane may lose a message if it closes | The table |
 //! | `awaited.rs` | The deadlines of the sessions and lanes for which senders wait | |
 //! | `on_demand/` | Demands, the session limit, and the close of an idle session | Reads the peers |
 //!
@@ -71,6 +72,7 @@ pub(crate) mod shares;
 mod table;
 #[cfg(test)]
 pub(crate) mod tests;
+mod unconfirmed;
 
 // The public documentation lists driver APIs only under `crate::driver`.
 #[cfg(feature = "tls")]
@@ -95,6 +97,7 @@ pub(crate) use {
 };
 
 pub(crate) use self::handshake::DiscoveryFlag;
+pub(crate) use self::unconfirmed::is_message_probe;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -70,6 +70,16 @@ pub enum Change {
         /// The connection.
         connection: ConnectionId,
     },
+    /// The lane of the last [`Change::LaneClosed`] may have lost a cast or a plain message of this
+    /// node, and its session goes on.
+    MessagesInDoubt {
+        /// The peer.
+        node: NodeId,
+        /// The channel of the lane.
+        channel: ChannelId,
+        /// Whether the peer has closed the lane, so that its goodbye may follow.
+        may_be_graceful: bool,
+    },
     /// All negotiated lanes to the peer are open.
     FullyConnected {
         /// The peer.

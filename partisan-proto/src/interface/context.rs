@@ -65,6 +65,19 @@ pub trait Receivers: Debug + Sync {
         0
     }
 
+    /// Whether the driver has queued a [cast or a plain message](crate::driver::queues::is_unreported_message)
+    /// on this lane through the fast path since the last call. The frames that the node sends next must not
+    /// overtake those messages.
+    fn take_sent_messages(&self, _lane: ConnectionId) -> bool {
+        false
+    }
+
+    /// Makes the fast path refuse all further messages for a lane that has broken, and then returns what
+    /// [`take_sent_messages`](Self::take_sent_messages) would. The node may fire monitors and links for them.
+    fn close_fast_path(&self, _lane: ConnectionId) -> bool {
+        false
+    }
+
     /// Whether calls to or from this peer are pending, if the driver has its own call table. See
     /// `CallTable::has_calls_with`.
     fn has_calls_with(&self, _peer: NodeId) -> bool {

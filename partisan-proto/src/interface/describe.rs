@@ -186,7 +186,7 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
                 write!(f, "{} cannot be reached: {reason}", name(node))
             }
             Notification::MessagesDropped { node, count } => {
-                write!(f, "{count} messages for {} were dropped without a session", name(node))
+                write!(f, "{count} messages for {} were dropped without a connection", name(node))
             }
 
             Notification::NeedsOnDemand => f.write_str(

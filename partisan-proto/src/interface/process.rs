@@ -236,7 +236,7 @@ pub enum Signal {
         target: Target,
         /// The reason. [`ExitReason::NoProcess`] means that there was no such process.
         /// [`ExitReason::NoConnection`] means that the session with its node ended or could not be
-        /// used.
+        /// used, or that a cast or a message on the monitor's channel may have been lost.
         reason: ExitReason,
         /// The tag that the monitoring process chose, or 0.
         tag: u64,

@@ -353,10 +353,15 @@ impl Routes {
         lanes.filter(|lanes| lanes.len() > 1).unwrap_or_default().iter().copied().flatten()
     }
 
+    /// The channel whose lanes carry the traffic of `channel` to a peer.
+    pub(crate) fn used_channel(&self, node: NodeId, channel: ChannelId) -> Option<ChannelId> {
+        Some(self.negotiated(self.session(node)?, channel).ok()?.0)
+    }
+
     /// Whether the traffic of a channel uses `default`, because the peer lacks that channel.
     pub(crate) fn falls_back(&self, node: NodeId, channel: ChannelId) -> bool {
-        let used = self.session(node).and_then(|routes| self.negotiated(routes, channel).ok());
-        used.is_some_and(|(used, _)| used != channel && used == ChannelId::DEFAULT)
+        channel != ChannelId::DEFAULT
+            && self.used_channel(node, channel) == Some(ChannelId::DEFAULT)
     }
 
     /// The lane for this ordering key, if it is open. Ignores injected partitions.

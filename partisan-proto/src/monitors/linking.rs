@@ -64,6 +64,18 @@ impl Turn<'_> {
         true
     }
 
+    /// Breaks a link to a peer's process at both ends. The `Exit` tells that process, and the `Unlink`
+    /// behind it settles the races with the peer's own signals, as for every unlink.
+    pub(super) fn break_link(&mut self, process: Serial, other: ProcessId) {
+        if !self.links.contains(process, other) {
+            return;
+        }
+        self.send_exit(ProcessAt::of(self.id(process)), other, ExitReason::NoConnection);
+        self.unlink(process, other);
+        self.links.mark_broken(process, other);
+        self.exit(process, other, ExitReason::NoConnection);
+    }
+
     /// Breaks the links of a process that has exited.
     pub(super) fn end_links_of(&mut self, process: Serial, reason: &ExitReason) {
         let me = self.id(process);
@@ -83,6 +95,11 @@ impl Turn<'_> {
         };
         // Race: the peer sent this `Link` before it received our `Unlink`. Both ends stay unlinked.
         if self.links.is_unlinking(process, other) && !Bug::AcceptsCrossedLink.is_planted() {
+            // If the link has broken instead, no process has asked for that `Unlink`, and the peer's may
+            // have linked again on its exit signal. So restore the end that the `Unlink` removes.
+            if self.links.is_broken(process, other) && self.try_link(process, other).is_err() {
+                self.links.remove(process, other);
+            }
             return;
         }
         if let Err(reason) = self.add_end(process, other) {

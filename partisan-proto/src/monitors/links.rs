@@ -18,6 +18,8 @@ pub(super) struct Links {
     by_other: OrderedSet<(ProcessId, Serial)>,
     /// How many `Unlink` messages for each pair the peer has not acknowledged yet.
     unlinking: OrderedMap<(Serial, ProcessId), u32>,
+    /// The pairs in `unlinking` whose last `Unlink` has broken their link.
+    broken: OrderedSet<(Serial, ProcessId)>,
     /// How many links there are to the processes of each node.
     pub(super) counts: Counts,
 }
@@ -54,6 +56,19 @@ impl Links {
     /// Records that an `Unlink` was sent to the peer.
     pub(super) fn unlink_sent(&mut self, local: Serial, other: ProcessId) {
         *self.unlinking.entry((local, other)).or_default() += 1;
+        self.broken.remove(&(local, other));
+    }
+
+    /// Records that the last `Unlink` of a pair has broken its link.
+    pub(super) fn mark_broken(&mut self, local: Serial, other: ProcessId) {
+        if self.is_unlinking(local, other) {
+            self.broken.insert((local, other));
+        }
+    }
+
+    /// Whether the link has broken, and the peer has not acknowledged that.
+    pub(super) fn is_broken(&self, local: Serial, other: ProcessId) -> bool {
+        self.broken.contains(&(local, other))
     }
 
     /// Records that the peer has acknowledged an `Unlink`.
@@ -62,6 +77,7 @@ impl Links {
             *count -= 1;
             if *count == 0 {
                 self.unlinking.remove(&(local, other));
+                self.broken.remove(&(local, other));
             }
         }
     }
@@ -78,6 +94,13 @@ impl Links {
         self.pairs.range(range).take_while(move |(serial, _)| *serial == local).map(|(_, id)| *id)
     }
 
+    /// The links to the processes of a node.
+    pub(super) fn at(&self, node: NodeId) -> impl Iterator<Item = (Serial, ProcessId)> {
+        let range = (ProcessId { node, ..FIRST }, Serial(0))..;
+        let of_node = self.by_other.range(range).take_while(move |(other, _)| other.node == node);
+        of_node.map(|(other, local)| (*local, *other))
+    }
+
     /// Removes all links of a process.
     pub(super) fn take_all(&mut self, local: Serial) -> Vec<ProcessId> {
         let others: Vec<ProcessId> = self.of(local).collect();
@@ -90,10 +113,8 @@ impl Links {
     /// Removes all links to a node whose session has closed, and its unacknowledged unlinks.
     pub(super) fn take_node(&mut self, node: NodeId) -> Vec<(Serial, ProcessId)> {
         self.unlinking.retain(|(_, other), _| other.node != node);
-        let range = (ProcessId { node, ..FIRST }, Serial(0))..;
-        let of_node = self.by_other.range(range).take_while(|(other, _)| other.node == node);
-        let pairs: Vec<(Serial, ProcessId)> =
-            of_node.map(|(other, local)| (*local, *other)).collect();
+        self.broken.retain(|(_, other)| other.node != node);
+        let pairs: Vec<(Serial, ProcessId)> = self.at(node).collect();
         for (local, other) in &pairs {
             self.remove(*local, *other);
         }

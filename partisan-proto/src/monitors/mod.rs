@@ -123,6 +123,19 @@ impl Monitors {
         Turn { node: *node, birth: *birth, watches, watchers, links, host, outputs }.handle(input);
     }
 
+    /// Breaks a link to a peer's process although the session goes on. Both ends get an [`Output::Exit`].
+    pub(crate) fn break_link(
+        &mut self,
+        process: Serial,
+        other: ProcessId,
+        host: &dyn Host,
+        outputs: &mut Vec<Output>,
+    ) {
+        let Self { node, birth, watches, watchers, links } = self;
+        Turn { node: *node, birth: *birth, watches, watchers, links, host, outputs }
+            .break_link(process, other);
+    }
+
     /// The processes to which a local process is linked, in ascending order.
     pub fn linked_to(&self, process: Serial) -> impl Iterator<Item = ProcessId> {
         self.links.of(process)

@@ -1,6 +1,7 @@
 //! What the process runtime reads from [`Monitors`].
 
-use super::Monitors;
+use super::{Monitors, Watched};
+use crate::interface::Lane;
 use crate::types::{MonitorId, NodeId, ProcessId, Serial, Target};
 
 impl Monitors {
@@ -28,6 +29,22 @@ impl Monitors {
         node: NodeId,
     ) -> impl Iterator<Item = (MonitorId, Option<&Target>)> {
         self.watches.at(node).map(|(monitor, watched)| (monitor, watched.target()))
+    }
+
+    /// The monitors of a node's processes, each with its target, its lane and its tag.
+    pub(crate) fn of_processes_at(
+        &self,
+        node: NodeId,
+    ) -> impl Iterator<Item = (MonitorId, &Target, Lane, u64)> {
+        self.watches.at(node).filter_map(|(monitor, watched)| match watched {
+            Watched::Process { target, lane, tag } => Some((monitor, target, *lane, *tag)),
+            Watched::Node(_) => None,
+        })
+    }
+
+    /// The links of local processes to the processes of a node.
+    pub(crate) fn links_at(&self, node: NodeId) -> impl Iterator<Item = (Serial, ProcessId)> {
+        self.links.at(node)
     }
 
     /// Counts the monitors that local processes have set.

@@ -67,7 +67,17 @@ impl Pair {
         let (monitors, host) = &mut self.nodes[index(node)];
         let mut outputs = Vec::new();
         monitors.handle(input, host, &mut outputs);
+        self.perform(node, outputs);
+    }
 
+    fn break_link(&mut self, process: ProcessId, other: ProcessId) {
+        let (monitors, host) = &mut self.nodes[index(process.node)];
+        let mut outputs = Vec::new();
+        monitors.break_link(process.serial, other, host, &mut outputs);
+        self.perform(process.node, outputs);
+    }
+
+    fn perform(&mut self, node: NodeId, outputs: Vec<Output>) {
         for output in outputs {
             let (serial, seen) = match output {
                 Output::Send { to, message, .. } => {
@@ -135,11 +145,21 @@ impl Pair {
     /// Delivers all messages. Returns what the processes have seen since the last call.
     fn settle(&mut self) -> Vec<(ProcessId, Seen)> {
         while let Some(to) = self.in_flight.iter().position(|queue| !queue.is_empty()) {
-            let message = self.in_flight[to].pop_front().unwrap();
+            self.deliver(to);
+        }
+        core::mem::take(&mut self.seen)
+    }
+
+    /// Delivers the next message to a node, if there is one.
+    fn deliver(&mut self, to: usize) {
+        if let Some(message) = self.in_flight[to].pop_front() {
             let from = NodeId::from_u64(1 - to as u64);
             self.handle(NodeId::from_u64(to as u64), Input::Message { from, message });
         }
-        core::mem::take(&mut self.seen)
+    }
+
+    fn is_linked(&self, process: ProcessId, other: ProcessId) -> bool {
+        self.nodes[index(process.node)].0.is_linked(process.serial, other)
     }
 
     fn is_empty(&self) -> bool {
@@ -218,6 +238,59 @@ fn a_dropped_message_fires_at_the_sender_and_cleans_up_at_the_peer() {
     let expected = [Seen::Down(1, reason()), Seen::Exit(target, reason())];
     assert_eq!(pair.settle(), expected.map(|seen| (watcher, seen)));
     assert!(pair.is_empty() && !pair.nodes[1].0.needs_session(watcher.node));
+}
+
+#[test]
+fn a_link_that_one_or_both_nodes_break_gives_each_end_one_exit_signal() {
+    let [one, other] = [pid(0, 0), pid(1, 0)];
+    for is_broken_by_both in [false, true] {
+        let mut pair = Pair::new();
+        pair.link(one, other);
+        pair.settle();
+        pair.break_link(one, other);
+        if is_broken_by_both {
+            pair.break_link(other, one);
+        }
+
+        let exit = |from| Seen::Exit(from, ExitReason::NoConnection);
+        assert_eq!(pair.settle(), [(one, exit(other)), (other, exit(one))]);
+        assert!(pair.is_empty());
+    }
+}
+
+/// Tries every sequence of six steps.
+#[test]
+fn both_ends_agree_on_a_link_that_breaks_and_keep_one_that_was_set_again() {
+    let ends = [pid(0, 0), pid(1, 0)];
+    let mut pair = Pair::new();
+    for sequence in 0..6_usize.pow(6) {
+        pair.link(ends[0], ends[1]);
+        pair.settle();
+
+        // Whether each end has linked again, and whether a break has followed that.
+        let mut has_linked = [false; 2];
+        let mut may_have_broken = false;
+        for step in (0..6).map(|digit| sequence / 6_usize.pow(digit) % 6) {
+            let end = step % 2;
+            match step / 2 {
+                0 => {
+                    pair.break_link(ends[end], ends[1 - end]);
+                    may_have_broken |= has_linked.contains(&true);
+                }
+                1 if !pair.is_linked(ends[end], ends[1 - end]) => {
+                    pair.link(ends[end], ends[1 - end]);
+                    has_linked[end] = true;
+                }
+                _ => pair.deliver(end),
+            }
+        }
+        pair.settle();
+
+        let is_linked = pair.is_linked(ends[0], ends[1]);
+        assert_eq!(is_linked, pair.is_linked(ends[1], ends[0]), "sequence {sequence}");
+        let must_be_linked = has_linked.contains(&true) && !may_have_broken;
+        assert!(is_linked || (!must_be_linked && pair.is_empty()), "sequence {sequence}");
+    }
 }
 
 #[test]

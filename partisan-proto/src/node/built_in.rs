@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use super::Node;
 use crate::interface::{Event, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 use crate::messaging::broadcast::BroadcastTree;
+use crate::processes::SESSION_TAG;
 use crate::processes::mailbox::Load;
 pub use crate::processes::overview::details::FULL_OVERVIEW;
 use crate::types::{
@@ -264,7 +265,7 @@ impl RemoteSpawn {
         let number = SPAWNER_MONITOR;
         let target = self.reply_to.caller().into();
         let lane = Lane::default();
-        let monitor = ProcessAct::Monitor { number, target, lane, tag: 0, alias: None };
+        let monitor = ProcessAct::Monitor { number, target, lane, tag: SESSION_TAG, alias: None };
         let monitor = self.is_held.then(|| act(process.serial, monitor));
         [reply(self.reply_to, answer)].into_iter().chain(monitor)
     }

@@ -31,7 +31,7 @@ use crate::types::{
     ChannelId, CloseReason, CommandError, Duration, Instance, Instant, NodeId, ProcessId,
     ReachError, Serial, Ticket, TimerId, read_whole, write_whole,
 };
-use crate::wire::{ADDRESS_HANDLER_ID, AddressAnnouncement, Frame, ProcessMessage};
+use crate::wire::{ADDRESS_HANDLER_ID, AddressAnnouncement, ProcessMessage};
 
 /// The maximum bytes queued for one node. Further messages fail with `QueueFull`.
 const MAX_BYTES_PER_NODE: usize = 256 << 10;
@@ -475,7 +475,8 @@ impl Parts<'_> {
                 entry if entry.awaits_lane(cx.routes, node) => {
                     self.optional.get_or_create(cx).waiting.push(node, entry)
                 }
-                Entry::Message(send) | Entry::Cast(send, _) if send_accepted(cx, &send) => {}
+                Entry::Message(send) | Entry::Cast(send, _)
+                    if self.transport.send_accepted(cx, &send) => {}
                 Entry::Message(send) => {
                     dropped += 1;
                     losses.add_destination(&send.destination);
@@ -608,15 +609,6 @@ impl OptionalComponents {
             cx.set_timer(Timer::WantSessions, Duration::ZERO);
         }
     }
-}
-
-/// Sends a message that the node has already accepted, so it bypasses backpressure from the lane
-/// and the receiver. Returns `false` if there is no lane for it.
-fn send_accepted(cx: &mut Context<'_>, send: &Send) -> bool {
-    let Send { to, channel, key, destination, payload, .. } = send.clone();
-    let frame = Frame::App { destination, payload };
-    let lane = cx.routes.lane(to, channel, key, frame.payload_frame_len(), |_| 0);
-    lane.map(|lane| cx.send_on(lane, frame)).is_ok()
 }
 
 fn awaits_session(cx: &Context<'_>, node: NodeId) -> bool {

@@ -7,9 +7,10 @@ use super::process_host::HOST_TICKET;
 use super::transport::NodeTransport;
 use crate::connections::DiscoveryFlag;
 use crate::connections::{FlowChange, Need, Source};
+use crate::interface::declaration::is_unreported_message;
 use crate::interface::{
-    Action, Answer, Call, Change, Command, Context, Delivery, Event, Lane, Parcel, ProcessAct,
-    QuestionId, ReachNews, Response, Room, Send, Timer, Transport,
+    Action, Answer, Call, Change, Command, Context, Delivery, Event, Lane, Notification, Parcel,
+    ProcessAct, QuestionId, ReachNews, Response, Room, Send, Step, Timer, Transport,
 };
 use crate::messaging::broadcast::Broadcasts;
 use crate::messaging::delivery::probed_lane;
@@ -52,6 +53,11 @@ impl Parts<'_> {
 
     fn on_change(&mut self, cx: &mut Context<'_>, change: &Change) {
         if let Change::OnDemand(change) = change {
+            if let Step::WaitEnded(node, channel) = change.0
+                && let Some(parts) = self.optional.get_mut()
+            {
+                parts.processes.on_lane_wait_ended(cx, &mut self.transport, node, channel);
+            }
             return self.on_demand(cx, &change.0);
         }
         self.transport.connections.on_change(cx, change);
@@ -254,6 +260,7 @@ impl Parts<'_> {
             }
             ControlMessage::Process(message) => match probed_lane(&message) {
                 Some(lane) => self.optional.deliveries(cx).on_probe_confirmed(from.node, lane),
+                None if transport.connections.on_confirmation(from.node, &message) => {}
                 None => self.optional.processes(cx).receive(cx, transport, from, *message),
             },
             ControlMessage::Lease(message) => {
@@ -505,9 +512,13 @@ impl Parts<'_> {
             }
             Ok(()) if !self.has_room_behind_calls(cx, &send) => Err(CommandError::QueueFull(to)),
             Ok(()) => {
-                let Send { key, destination, payload, .. } = send;
+                let Send { key, destination, payload, relay, .. } = send;
+                let is_unreported = is_unreported_message(&destination, &payload, relay);
                 let frame = Frame::App { destination, payload };
-                self.transport.transmit(cx, to, Lane { channel, key }, frame)?;
+                let lane = self.transport.transmit(cx, to, Lane { channel, key }, frame)?;
+                if is_unreported {
+                    self.transport.connections.on_message_sent(lane);
+                }
                 Ok(Answer::Done)
             }
         }
@@ -641,7 +652,13 @@ impl Parts<'_> {
         let to = target.node();
         let channel = ChannelId::DEFAULT;
         let send = Send { to, channel, key: None, destination, relay: false, payload };
-        // Best effort, as for every plain message.
-        _ = self.send_from(cx, Sender::Actor(owner), send);
+        // A timer cannot wait for its lane, so only monitors and links can report that loss.
+        if let Err(CommandError::LaneDown(_)) = self.send_from(cx, Sender::Actor(owner), send) {
+            self.transport.connections.count_dropped(1);
+            cx.notify(Notification::MessagesDropped { node: to, count: 1 });
+            let destination = Destination::of(&target);
+            let processes = self.optional.processes(cx);
+            processes.fail_channel(cx, &mut self.transport, (to, channel), Some(&destination));
+        }
     }
 }

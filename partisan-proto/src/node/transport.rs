@@ -4,7 +4,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::connections::Connections;
-use crate::interface::{Context, Lane, Parcel, RelayTransport, Share, Transport};
+use crate::interface::declaration::is_unreported_message;
+use crate::interface::{Context, Lane, Parcel, RelayTransport, Send, Share, Transport};
 use crate::membership::Manager;
 use crate::messaging::relay::Relay;
 use crate::types::rtt::Rtt;
@@ -15,6 +16,25 @@ use crate::wire::Frame;
 pub(super) struct NodeTransport<'a> {
     pub(super) connections: &'a mut Connections,
     pub(super) manager: &'a mut dyn Manager,
+}
+
+impl NodeTransport<'_> {
+    /// Sends a message that the node has already accepted, so it bypasses backpressure from the lane
+    /// and the receiver. Returns `false` if there is no lane for it.
+    pub(super) fn send_accepted(&mut self, cx: &mut Context<'_>, send: &Send) -> bool {
+        let Send { to, channel, key, destination, payload, relay } = send.clone();
+        let is_unreported = is_unreported_message(&destination, &payload, relay);
+        let frame = Frame::App { destination, payload };
+        let Ok(lane) = cx.routes.lane(to, channel, key, frame.payload_frame_len(), |_| 0) else {
+            return false;
+        };
+
+        cx.send_on(lane, frame);
+        if is_unreported {
+            self.connections.on_message_sent(lane);
+        }
+        true
+    }
 }
 
 impl Transport for NodeTransport<'_> {

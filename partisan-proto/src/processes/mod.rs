@@ -29,7 +29,9 @@
 //! exits, when the session closes ([`ExitReason::NoConnection`]), or on `Demonitor`. Neither node
 //! keeps a monitor beyond the session, and a session always closes on both sides (see
 //! [`connections`](crate::connections)). So a watcher never waits forever, even if the network
-//! fails in only one direction.
+//! fails in only one direction. A monitor also fires with `NoConnection`, and a link breaks at both
+//! ends, if a lane of its channel closes before the peer has confirmed this node's casts and plain
+//! messages on it.
 //!
 //! **Links** and exit signals follow Erlang's rules, those for unlinking included.
 //!

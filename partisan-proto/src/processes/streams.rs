@@ -514,7 +514,7 @@ impl IncomingStream {
         let sender = opening.caller();
         let acceptance = Acceptance { receiver: cx.me(), window: window.pieces as u32 };
         cx.reply(opening, write_whole(&acceptance).map_err(|_| Failure::NotUnderstood));
-        Self { sender, monitor: cx.monitor(sender), received: 0, can_split: false }
+        Self { sender, monitor: cx.monitor_in_session(sender), received: 0, can_split: false }
     }
 
     /// Lets the sender merge short chunks, unless a full piece would exceed this node's `max_frame`.

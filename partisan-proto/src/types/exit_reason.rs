@@ -26,7 +26,8 @@ pub enum ExitReason {
     Killed,
     /// There is no such process (`noproc`).
     NoProcess,
-    /// The session with the process's node closed, so its state is unknown (`noconnection`).
+    /// The session with the process's node closed, or a message to that node may have been lost. The
+    /// state of the process is unknown (`noconnection`).
     NoConnection,
     /// A limit of the process's node was reached, for example on its links, monitors or timers
     /// (`system_limit`).

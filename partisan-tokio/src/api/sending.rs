@@ -59,7 +59,6 @@ impl From<&NodeName> for Recipient {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendOptions {
     envelope: Envelope,
-    relay: bool,
     deadline: Option<Duration>,
 }
 
@@ -95,7 +94,7 @@ impl SendOptions {
     /// same ordering key stay in order only while the route does not change.
     #[must_use]
     pub const fn relay(mut self) -> Self {
-        self.relay = true;
+        self.envelope.relay = true;
         self
     }
 
@@ -118,16 +117,15 @@ impl SendOptions {
 
     pub(crate) fn from_parts(channel: ChannelId, key: Option<u64>, relay: bool) -> Self {
         Self {
-            envelope: Envelope { channel, key, header: AppHeader::default() },
-            relay,
+            envelope: Envelope { channel, key, relay, header: AppHeader::default() },
             deadline: None,
         }
     }
 
     fn to_send(&self, to: NodeId, payload: Bytes) -> partisan_proto::Send {
-        let Envelope { channel, key, header } = self.envelope.clone();
+        let Envelope { channel, key, relay, header } = self.envelope.clone();
         let destination = header.destination;
-        partisan_proto::Send { to, channel, key, destination, relay: self.relay, payload }
+        partisan_proto::Send { to, channel, key, destination, relay, payload }
     }
 
     pub(crate) fn with_destination(mut self, destination: Destination) -> Self {
@@ -304,7 +302,7 @@ impl Node {
     ) -> Result<(), SendError> {
         let options = options.clone().with_destination(Destination::of(&target));
         match self.send(target.node(), message, &options).await {
-            Err(SendError::Command(error)) if error.lacks_session() && !options.relay => {
+            Err(SendError::Command(error)) if error.lacks_session() && !options.envelope.relay => {
                 let payload = write_whole(message).map_err(SendError::Encode)?;
                 Box::pin(self.queue_or_send(sender, target.node(), payload, &options)).await
             }
@@ -455,7 +453,7 @@ impl Node {
         payload: Payload<'_>,
         options: &SendOptions,
     ) -> Result<(), SendError> {
-        let Envelope { channel, header, .. } = &options.envelope;
+        let Envelope { channel, relay, header, .. } = &options.envelope;
         let [start, _] = payload.parts();
         let share = Share::of_message(&header.destination, start);
         let mut queue_position = None;
@@ -504,7 +502,7 @@ impl Node {
                             let mut turn = lane.queue.wait_for_capacity(share, bytes);
                             (&mut turn).await;
 
-                            let frame = Outgoing::App { header, payload };
+                            let frame = Outgoing::App { header, payload, may_relay: *relay };
                             // This fails if the lane closed during the wait. The lane then soon
                             // leaves the routes, and the next attempt picks a route afresh.
                             if self.driver.enqueue_behind_calls(&lane, frame, Admit::Always).is_ok()
@@ -622,9 +620,9 @@ impl SendBlocked {
         let destination = &options.envelope.header.destination;
         match self {
             Self::NoSession => {
-                options.relay || RecordFrame::courier(destination, payload).is_some()
+                options.envelope.relay || RecordFrame::courier(destination, payload).is_some()
             }
-            Self::NotConnected(_) | Self::LaneDown => options.relay,
+            Self::NotConnected(_) | Self::LaneDown => options.envelope.relay,
             _ => false,
         }
     }
@@ -633,7 +631,7 @@ impl SendBlocked {
     const fn is_final(&self, options: &SendOptions) -> bool {
         match self {
             Self::Failed(_) => true,
-            Self::NotConnected(_) => !options.relay,
+            Self::NotConnected(_) => !options.envelope.relay,
             Self::Full(_)
             | Self::MailboxFull(_)
             | Self::LaneDown

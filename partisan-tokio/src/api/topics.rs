@@ -281,7 +281,7 @@ impl<T> Topic<T> {
 fn send_copies(node: &Node, lane: Lane, draft: &mut Draft) -> Vec<(ProcessId, [Bytes; 2])> {
     let try_send = |forwarder: ProcessId, copy: Payload<'_>| {
         let header = AppHeader { destination: Destination::of(&forwarder.into()) };
-        let envelope = Envelope { channel: lane.channel, key: lane.key, header };
+        let envelope = Envelope { channel: lane.channel, key: lane.key, relay: false, header };
         node.driver.try_send(forwarder.node, &envelope, copy).is_ok()
     };
 

@@ -87,6 +87,16 @@ impl Receivers for DriverView<'_> {
         self.connections.get(&lane).map_or(0, |lane| lane.queue.frames())
     }
 
+    fn take_sent_messages(&self, lane: ConnectionId) -> bool {
+        self.connections.get(&lane).is_some_and(|lane| lane.queue.take_sent_messages())
+    }
+
+    fn close_fast_path(&self, lane: ConnectionId) -> bool {
+        // The event loop may have dropped the connection already. Senders see only published ones.
+        let published = self.driver.published.load();
+        published.connections.get(lane).is_some_and(|lane| lane.queue.close_with_sent_messages())
+    }
+
     fn has_calls_with(&self, peer: NodeId) -> bool {
         self.driver.calls.has_calls_with(peer)
     }

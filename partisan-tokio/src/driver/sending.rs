@@ -32,6 +32,8 @@ thread_local! {
 pub(crate) struct Envelope {
     pub(crate) channel: ChannelId,
     pub(crate) key: Option<u64>,
+    /// Whether the message may be relayed.
+    pub(crate) relay: bool,
     pub(crate) header: AppHeader,
 }
 
@@ -118,7 +120,7 @@ impl Driver {
         envelope: &Envelope,
         payload: Payload<'_>,
     ) -> Result<(), SendBlocked> {
-        let Envelope { channel, key, header } = envelope;
+        let Envelope { channel, key, relay, header } = envelope;
         if published.routes.awaits_session(to) {
             return Err(SendBlocked::NoSession);
         }
@@ -127,8 +129,8 @@ impl Driver {
         // The peer's limit does not count the four bytes of the length prefix.
         let pick = || published.lane(to, *channel, *key, bytes - 4);
         let enqueue = |lane: &Arc<Connection>| {
-            self.enqueue_behind_calls(lane, Outgoing::App { header, payload }, Admit::IfRoom)
-                .map(drop)
+            let message = Outgoing::App { header, payload, may_relay: *relay };
+            self.enqueue_behind_calls(lane, message, Admit::IfRoom).map(drop)
         };
 
         let mut lane = pick().map_err(|error| published.routes.explain(error))?;

@@ -19,6 +19,7 @@ use super::on_demand::{Demands, SessionLimit, Usage};
 use super::peers::Peers;
 use super::session::NewSession;
 use super::table::{Origin, Stage, Table};
+use super::unconfirmed;
 use crate::channels::Input;
 use crate::interface::{Action, Change, Context, DialError, Notification, Step, Timer};
 use crate::types::rtt::RttEstimator;
@@ -207,6 +208,7 @@ impl Engine {
             return;
         }
         cx.change(Change::LaneClosed { node, connection });
+        unconfirmed::report_close(cx, connection, open, reason);
         slot.begin_wait(cx);
         if let Some(at) = redial_at {
             cx.timers.set(slot.timer(), at);

@@ -64,6 +64,7 @@ impl Connections {
             | Change::Partitioned
             | Change::LaneOpened { .. }
             | Change::LaneClosed { .. }
+            | Change::MessagesInDoubt { .. }
             | Change::Relay(_)
             | Change::Relayed { .. }
             | Change::RelayTooLarge { .. }
@@ -129,6 +130,7 @@ impl Connections {
         if let Some(reason) = self.detector.on_timer(cx, &mut engine.table, &engine.peers, id) {
             engine.abort(cx, id, reason);
         }
+        self.probe_messages(cx, id);
     }
 
     /// Makes senders wait for the session with a peer that is being probed.

@@ -12,6 +12,7 @@
 pub(crate) mod services;
 
 use self::services::DECLARATIONS;
+use super::marked::Mark;
 use crate::types::{ExitReason, HandlerId};
 use crate::wire::Destination;
 
@@ -43,6 +44,8 @@ pub(crate) struct Declaration {
     pub(crate) is_publication: fn(&[u8]) -> bool,
     /// A cheaper `is_publication`, for a message that the service's own server has sent.
     pub(crate) is_own_publication: fn(&[u8]) -> bool,
+    /// Recognizes the service's messages that have no mark, among those that may be relayed.
+    pub(crate) is_unmarked_message: fn(&[u8]) -> bool,
     /// Whether a payload answers a flooded broadcast. Relays prefer the reverse path of its target's newest broadcast.
     pub(crate) is_flood_answer: fn(&[u8]) -> bool,
     /// Whether a payload answers a broadcast. Relays prefer the reverse path of its target's newest
@@ -81,6 +84,7 @@ impl Declaration {
             is_application_message: |_| false,
             is_publication: |_| false,
             is_own_publication: |_| false,
+            is_unmarked_message: |_| false,
             is_flood_answer: |_| false,
             is_broadcast_answer: |_| false,
             is_internal_timer: |_| false,
@@ -137,6 +141,23 @@ pub(crate) fn is_between_servers(destination: &Destination, payload: &[u8]) -> b
             destination.as_name().is_some_and(is_control_server)
                 && !services.any(|service| (service.is_application_message)(payload))
         }
+    }
+}
+
+/// Whether only monitors and links can report the loss of a message. That holds for the application's casts
+/// and plain messages, but not for publications and the other messages of the library's services.
+///
+/// `may_relay` is [`Send::relay`](crate::Send::relay). If it is unknown, `false` is safe.
+#[inline]
+#[must_use]
+pub fn is_unreported_message(destination: &Destination, payload: &[u8], may_relay: bool) -> bool {
+    let is_unmarked = || DECLARATIONS.iter().any(|service| (service.is_unmarked_message)(payload));
+    match destination {
+        Destination::Inbox => true,
+        Destination::Process(_) => {
+            !(is_publication(payload) || Mark::is_on(payload) || (may_relay && is_unmarked()))
+        }
+        Destination::Name(_) => !destination.as_name().is_some_and(is_service),
     }
 }
 

@@ -18,6 +18,9 @@ pub(crate) mod topics {
     pub(crate) const SERVER_MARK: Mark = Mark::new(*b"tn");
     /// The variant of such a message that answers a round.
     pub(crate) const REPORT: u8 = 9;
+    // The variants of the messages that a forwarder gets from other nodes.
+    const WATERMARK: u8 = 0;
+    const NEVER_SENT: u8 = 5;
     /// Marks an event for a subscriber.
     pub(crate) const EVENT_MARK: Mark = Mark::new(*b"te");
     /// The first byte of a publication's record. No other message for a forwarder begins with it.
@@ -29,11 +32,18 @@ pub(crate) mod topics {
         is_control_message: is_server_message,
         is_publication,
         is_own_publication: is_record,
+        is_unmarked_message: is_stamp_message,
         is_broadcast_answer: is_report,
         is_flood_answer: is_search_answer,
         needs_round_trips: true,
         ..Declaration::new(ServerName::Exact(TOPIC_SERVER))
     };
+
+    /// Whether a message has the form of those that tell a remote forwarder a stamp, such as a watermark.
+    fn is_stamp_message(payload: &[u8]) -> bool {
+        let message = postcard::take_from_bytes::<(u8, [u8; 8], u8, bool, u64, u64)>(payload);
+        matches!(message, Ok(((WATERMARK | NEVER_SENT, ..), [])))
+    }
 
     /// Whether a message answers a round.
     fn is_report(payload: &[u8]) -> bool {

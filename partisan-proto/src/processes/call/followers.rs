@@ -11,6 +11,7 @@ use core::hash::{Hash, Hasher};
 
 use super::backlog::{FRAME_OVERHEAD, Outgoing};
 use super::{CallDriver, CallRoute, CallTable, Calls};
+use crate::connections::is_message_probe;
 use crate::interface::Share;
 use crate::interface::declaration::{is_between_servers, is_control_request, is_control_server};
 use crate::messaging::delivery::is_probe;
@@ -95,7 +96,9 @@ impl<D: CallDriver> Calls<D> {
                 (Share::Messages, load.followers > 0)
             }
             Frame::Reliable { .. } => (Share::Acknowledged, load.followers > 0),
-            Frame::Signal(signal) if is_probe(signal) => (Share::Signals, load.followers > 0),
+            Frame::Signal(signal) if is_probe(signal) || is_message_probe(signal) => {
+                (Share::Signals, load.followers > 0)
+            }
             Frame::App { .. } => (Share::Messages, load.followers + load.for_processes > 0),
             Frame::Signal(signal) if !matches!(**signal, ProcessMessage::Abandon { .. }) => {
                 // `for_processes` omits the replies to node handles, but those can monitor too.

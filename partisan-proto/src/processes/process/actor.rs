@@ -10,6 +10,7 @@ use core::task::Context;
 
 use bytes::Bytes;
 
+use super::SESSION_TAG;
 use super::host_status::HostStatus;
 use super::schedule::Schedule;
 use super::stopping::{HandoverLimits, Workload};
@@ -460,6 +461,12 @@ impl<'a> ActorContext<'a> {
     /// Like [`ActorContext::monitor`]. The signal keeps its order with the messages on this lane.
     pub fn monitor_on(&mut self, target: impl Into<Target>, lane: Lane) -> u64 {
         self.monitor_with(target, MonitorOptions { lane, ..MonitorOptions::default() }).number
+    }
+
+    /// Like [`ActorContext::monitor`], for the library's own protocols. A broken lane does not fire it.
+    pub(crate) fn monitor_in_session(&mut self, target: impl Into<Target>) -> u64 {
+        let options = MonitorOptions { tag: SESSION_TAG, ..MonitorOptions::default() };
+        self.monitor_with(target, options).number
     }
 
     /// Like [`ActorContext::monitor`], with options (`monitor/3`). The number of the result is that

@@ -1,6 +1,7 @@
 //! The core's view of a node's processes: names, monitors, links, timers and exit signals.
 
 mod actor;
+mod broken_lanes;
 mod early_mail;
 pub(super) mod host_status;
 mod leasing;
@@ -28,6 +29,7 @@ pub use actor::{Actor, ActorContext, Effect, Input, MAX_PANICS};
 
 use core::hash::Hash;
 
+pub(crate) use self::broken_lanes::SESSION_TAG;
 use self::early_mail::EarlyMail;
 pub(crate) use self::early_mail::{Addressee, Cancelable, Early, EarlyRequest};
 use self::leasing::Leasing;
@@ -50,9 +52,10 @@ use crate::interface::{
 };
 use crate::monitors::{self, Monitors};
 use crate::types::log::{Variant, debug};
+use crate::types::ordered::OrderedMap;
 use crate::types::{
-    CommandError, Duration, ExitReason, HandlerId, Incarnation, Instance, Instant, MonitorId,
-    NodeId, ProcessId, ProcessName, Serial, Target, TimerId,
+    ChannelId, CommandError, ConnectionId, Duration, ExitReason, HandlerId, Incarnation, Instance,
+    Instant, MonitorId, NodeId, ProcessId, ProcessName, Serial, Target, TimerId,
 };
 use crate::wire::{ControlMessage, ProcessAt, ProcessMessage, ServerAt, StableHasher, TargetAt};
 
@@ -67,6 +70,9 @@ pub(crate) struct Processes {
     membership: Membership,
     timers: ProcessTimers,
     order: SignalOrder,
+    /// The channels whose monitors and links fire unless their session ends first, each with the
+    /// membership connection of that session.
+    in_doubt: OrderedMap<(NodeId, ChannelId), ConnectionId>,
     leasing: Leasing,
     limits: LimitReports,
     parents: Parents,
@@ -86,6 +92,7 @@ impl Processes {
             membership: Membership::default(),
             timers: ProcessTimers::default(),
             order: SignalOrder::default(),
+            in_doubt: OrderedMap::new(),
             leasing: Leasing::default(),
             limits: LimitReports::default(),
             parents: Parents::default(),
@@ -582,6 +589,7 @@ impl Processes {
         self.membership.hash(hasher);
         self.timers.hash(hasher);
         self.order.hash(hasher);
+        self.in_doubt.iter().for_each(|channel| channel.hash(hasher));
         self.leasing.hash(hasher);
         self.early_mail.fingerprint(hasher);
     }

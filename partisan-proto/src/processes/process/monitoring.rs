@@ -1,4 +1,4 @@
-//! Runs [`Monitors`](crate::monitors::Monitors) inside a node: answers its questions, and performs
+//! Runs [`Monitors`] inside a node: answers its questions, and performs
 //! its outputs.
 
 use alloc::vec::Vec;
@@ -9,7 +9,7 @@ use super::{Notices, Processes, Registry, SignalOrder, send};
 use crate::config::Config;
 use crate::interface::declaration::is_service;
 use crate::interface::{Action, Context, Lane, Signal, Step, Transport};
-use crate::monitors::{Host, Input, Output};
+use crate::monitors::{Host, Input, Monitors, Output};
 use crate::types::{ExitReason, MonitorId, NodeId, Serial};
 use crate::wire::{ProcessMessage, TargetAt};
 
@@ -29,7 +29,18 @@ impl Processes {
         transport: &mut impl Transport,
         input: Input,
     ) {
-        for output in self.outputs_of(cx, input) {
+        let outputs = self.outputs_of(cx, input);
+        self.perform_all(cx, transport, outputs);
+    }
+
+    /// Performs outputs of the machine, and handles the exits that they cause.
+    pub(super) fn perform_all(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        outputs: Vec<Output>,
+    ) {
+        for output in outputs {
             if let Some((process, reason)) = self.perform(cx, transport, output) {
                 self.end(cx, transport, process, reason);
             }
@@ -38,9 +49,18 @@ impl Processes {
 
     /// Gives the machine an input. The caller must perform the outputs.
     pub(super) fn outputs_of(&mut self, cx: &Context<'_>, input: Input) -> Vec<Output> {
+        self.with_monitors(cx, |monitors, host, outputs| monitors.handle(input, host, outputs))
+    }
+
+    /// Runs an operation of the machine. The caller must perform the outputs.
+    pub(super) fn with_monitors(
+        &mut self,
+        cx: &Context<'_>,
+        operation: impl FnOnce(&mut Monitors, &dyn Host, &mut Vec<Output>),
+    ) -> Vec<Output> {
         let Self { monitors, registry, order, notices, .. } = self;
         let mut outputs = Vec::new();
-        monitors.handle(input, &NodeHost { cx, registry, order, notices }, &mut outputs);
+        operation(monitors, &NodeHost { cx, registry, order, notices }, &mut outputs);
         outputs
     }
 

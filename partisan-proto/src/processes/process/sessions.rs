@@ -35,6 +35,9 @@ impl Processes {
                 self.retransmit_notices(cx, *node, *connection);
                 self.retransmit_signals(cx, *node, *connection);
             }
+            &Change::MessagesInDoubt { node, channel, may_be_graceful } => {
+                self.on_messages_in_doubt(cx, transport, (node, channel), may_be_graceful);
+            }
             Change::LaneOpened { node } => self.on_lane_opened(cx, *node),
             Change::MembersChanged => self.on_members_changed(cx, transport),
             _ => {}

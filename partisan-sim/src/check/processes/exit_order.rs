@@ -124,6 +124,15 @@ impl ExitOrder {
         match message {
             ProcessMessage::Exit { from, to: target, reason, linked } => {
                 let (by, mut sent) = sender(from);
+                // A node sends this signal by itself, so it has no place among a process's messages.
+                if *linked
+                    && *reason == ExitReason::NoConnection
+                    && let TargetAt::Process(ProcessAt { birth, serial }) = *target
+                    && let other = (ProcessId { node: id(world, to), birth, serial })
+                    && self.truth.known().broken_lanes.has_broken_link(by, other)
+                {
+                    return;
+                }
                 // What was sent before the signal precedes it, even if it is still queued. The
                 // sender of a linked exit has ended, so that is all its messages.
                 let issued = match linked {

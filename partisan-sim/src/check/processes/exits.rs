@@ -1,5 +1,5 @@
 //! Checks that every exit signal has a cause: a process exit, an explicit `exit` call (Erlang's
-//! `exit/2`), or a lost session.
+//! `exit/2`), a lost session, or a lane that may have lost a message.
 
 use partisan_proto::interface::ProcessAct;
 use partisan_proto::types::ordered::OrderedSet;
@@ -11,8 +11,8 @@ use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
 /// A process is terminated or receives an exit signal only because another process exited, a signal
-/// was sent to it, or a session was lost. A signal to a process from before a node's restart never
-/// reaches a process that was spawned after it.
+/// was sent to it, or a session or a lane with messages was lost. A signal to a process from before a
+/// node's restart never reaches a process that was spawned after it.
 #[derive(Debug)]
 pub struct Exits {
     truth: Truth,
@@ -44,7 +44,8 @@ impl Exits {
             && from.node != id(world, node)
             && (!known.is_up(world, node, from.node)
                 || known.lost_since(node, from.node, 0)
-                || known.is_dropping(node, from.node));
+                || known.is_dropping(node, from.node)
+                || known.broken_lanes.has_broken_link(to, from));
         let ended = known.has_exited_with(&from.into(), reason);
         is_absent || lost || ended || self.was_sent(to, reason, Some(from))
     }

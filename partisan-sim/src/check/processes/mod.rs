@@ -6,6 +6,7 @@
 //! it.
 
 mod acknowledged;
+mod broken_lanes;
 mod calls;
 mod causal;
 mod exit_order;
@@ -42,6 +43,7 @@ use partisan_proto::{
     Action, Command, Event, ExitReason, Incarnation, Node, NodeId, Notification, ProcessId, Signal,
 };
 
+use self::broken_lanes::BrokenLanes;
 use self::lanes::Lanes;
 use self::names::Names;
 use super::{Checker, Violation};
@@ -83,6 +85,7 @@ pub(super) struct TruthState {
     on_demand: OrderedMap<usize, (Vec<(NodeId, ConnectionId)>, u64)>,
     names: Names,
     lanes: Lanes,
+    broken_lanes: BrokenLanes,
     /// The last step in which a node was at its limit of concurrently served requests.
     at_capacity: OrderedMap<NodeId, u64>,
     /// The (receiver, sender) pairs of all delivered exit signals.
@@ -212,6 +215,7 @@ impl Checker for Truth {
         let now = known.step;
         known.names.on_command(step, world);
         known.lanes.on_step(step, world, now);
+        known.broken_lanes.on_step(step, world);
 
         // Record the step's input.
         match step.told {
@@ -277,6 +281,7 @@ impl Checker for Truth {
         known.spawning.retain(|(spawner, _), _| *spawner != node);
         known.names.on_crash(node);
         known.lanes.on_crash(node);
+        known.broken_lanes.on_crash(node);
     }
 }
 

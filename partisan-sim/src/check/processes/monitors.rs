@@ -206,7 +206,10 @@ impl Watch {
         // request arrived. `NoProcess` would then be wrong.
         let followed = self.followed && !known.lost_since(node, target.node(), self.since);
         let is_absent = *reason == ExitReason::NoProcess && dead && !followed;
-        let lost = *reason == ExitReason::NoConnection && self.lost(world, node, known);
+        let channel = ChannelId(self.road.channel);
+        let is_in_doubt = known.broken_lanes.is_in_doubt(world, node, target.node(), channel);
+        let lost =
+            *reason == ExitReason::NoConnection && (is_in_doubt || self.lost(world, node, known));
         // Only a monitor that was created before the exit can report the real exit reason.
         is_absent || lost || !self.dead && known.has_exited_with(target, reason)
     }

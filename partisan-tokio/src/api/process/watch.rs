@@ -17,7 +17,8 @@ pub struct Down {
     /// The process.
     pub target: Target,
     /// Why it exited. [`ExitReason::NoProcess`] if it did not exist; [`ExitReason::NoConnection`]
-    /// if the connection to its node was lost, or if this node has stopped.
+    /// if the connection to its node was lost, if a cast or a message to that node may have been
+    /// lost, or if this node has stopped.
     pub reason: ExitReason,
 }
 

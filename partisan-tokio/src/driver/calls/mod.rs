@@ -99,11 +99,20 @@ impl Driver {
             return Err(EnqueueError::Full);
         }
 
+        let is_unreported = outgoing.is_unreported_message();
+        if is_unreported {
+            lane.queue.begin_follower()?;
+        }
+
         // Count the frame against the queue's limit while it waits. `follow` returns the frame if
         // the calls were unblocked in the meantime, and it is then queued directly.
         lane.queue.update(|shares| shares.reserve(share, bytes));
         let route = CallRoute { peer, connection: lane.id };
-        if Calls(CallAdapter::new(self)).follow(route, frame).is_some() {
+        let is_unblocked = Calls(CallAdapter::new(self)).follow(route, frame).is_some();
+        if is_unreported {
+            lane.queue.end_follower();
+        }
+        if is_unblocked {
             let queued = self.enqueue(lane, outgoing, Admit::Always);
             lane.queue.update(|shares| shares.release(share, bytes));
             queued?;

@@ -13,7 +13,9 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 use partisan_proto::Instant;
-use partisan_proto::driver::queues::{LaneShares, QueueGauge, QueueLimits, Room, Share};
+use partisan_proto::driver::queues::{
+    LaneShares, QueueGauge, QueueLimits, Room, Share, is_unreported_message,
+};
 use partisan_proto::types::into_payload;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{self, AppHeader, COMPRESS_FROM, CallFrame, FRAME_PREFIX, Frame};
@@ -27,32 +29,48 @@ use crate::types::sync::Mutex;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Outgoing<'a> {
     /// An application message.
-    App { header: &'a AppHeader, payload: Payload<'a> },
+    App { header: &'a AppHeader, payload: Payload<'a>, may_relay: bool },
     /// A frame of the core.
     Frame(&'a Frame),
     /// A request or a reply, but never a [`CallFrame::Other`].
     Call(&'a CallFrame<'a>),
     /// An encoded frame with a payload.
-    Encoded(&'a Bytes, Share),
+    Encoded { bytes: &'a Bytes, share: Share, is_unreported_message: bool },
 }
 
 impl Outgoing<'_> {
     const fn has_payload(&self) -> bool {
         match self {
             Self::Frame(frame) => frame.has_payload(),
-            Self::App { .. } | Self::Call(_) | Self::Encoded(..) => true,
+            Self::App { .. } | Self::Call(_) | Self::Encoded { .. } => true,
         }
     }
 
     #[inline]
     pub(crate) fn share(&self) -> Share {
         match self {
-            Self::App { header, payload } => {
+            Self::App { header, payload, .. } => {
                 Share::of_message(&header.destination, payload.parts()[0])
             }
             Self::Call(_) => Share::Calls,
             Self::Frame(frame) => Share::of(frame),
-            Self::Encoded(_, share) => *share,
+            Self::Encoded { share, .. } => *share,
+        }
+    }
+
+    /// See [`is_unreported_message`].
+    #[inline]
+    pub(crate) fn is_unreported_message(&self) -> bool {
+        match *self {
+            Self::App { header, payload, may_relay } => {
+                is_unreported_message(&header.destination, payload.parts()[0], may_relay)
+            }
+            Self::Frame(Frame::App { destination, payload }) => {
+                let may_relay = false;
+                is_unreported_message(destination, payload, may_relay)
+            }
+            Self::Encoded { is_unreported_message, .. } => is_unreported_message,
+            Self::Frame(_) | Self::Call(_) => false,
         }
     }
 }
@@ -108,6 +126,8 @@ struct State {
     /// Whether the writer found the queue empty and must be woken.
     idle: bool,
     closed: bool,
+    /// Whether a cast or a plain message was queued since [`Queue::take_sent_messages`].
+    has_sent_messages: bool,
     /// A wrapping count of the frames with payloads, excluding signals.
     frames: u32,
     shares: LaneShares,
@@ -118,6 +138,8 @@ struct State {
     /// share that has a waiter is always full.
     waiters: OrderedMap<(Share, u64), (usize, Waker)>,
     arrival_count: u64,
+    /// How many senders are between [`Queue::begin_follower`] and [`Queue::end_follower`].
+    pending_followers: usize,
 }
 
 impl Queue {
@@ -125,6 +147,7 @@ impl Queue {
         let state = State {
             idle: false,
             closed: false,
+            has_sent_messages: false,
             frames: 0,
             shares: LaneShares::new(limits.payload_bytes),
             app: Batch::default(),
@@ -132,6 +155,7 @@ impl Queue {
             gauge: QueueGauge::new(limits),
             waiters: OrderedMap::new(),
             arrival_count: 0,
+            pending_followers: 0,
         };
 
         Self {
@@ -181,12 +205,43 @@ impl Queue {
         self.state.lock().frames.into()
     }
 
+    /// Whether a cast or a plain message was queued since the last call.
+    pub(crate) fn take_sent_messages(&self) -> bool {
+        std::mem::take(&mut self.state.lock().has_sent_messages)
+    }
+
+    /// Closes the queue, and returns whether it has accepted a message that
+    /// [`Queue::take_sent_messages`] has not reported.
+    pub(crate) fn close_with_sent_messages(&self) -> bool {
+        self.close();
+        let state = self.state.lock();
+        state.has_sent_messages || state.pending_followers > 0
+    }
+
+    /// Announces a cast or a plain message that may wait behind blocked calls, outside this queue. It
+    /// counts as sent only from [`Queue::end_follower`] on, because a probe could overtake it until then.
+    pub(crate) fn begin_follower(&self) -> Result<(), EnqueueError> {
+        let mut state = self.state.lock();
+        if state.closed {
+            return Err(EnqueueError::Closed);
+        }
+        state.pending_followers += 1;
+        Ok(())
+    }
+
+    pub(crate) fn end_follower(&self) {
+        let mut state = self.state.lock();
+        state.pending_followers -= 1;
+        state.has_sent_messages = true;
+    }
+
     /// Queues a frame. Every outgoing frame passes through here. Returns whether a
     /// [`Queue::report`] is pending for the core.
     pub(crate) fn enqueue(&self, frame: Outgoing<'_>, admit: Admit) -> Result<bool, EnqueueError> {
         let share = frame.share();
         let mut state = self.state.lock();
-        let State { closed, frames, shares, app, control, gauge, .. } = &mut *state;
+        let State { closed, has_sent_messages, frames, shares, app, control, gauge, .. } =
+            &mut *state;
         let was_full = shares.is_full(share);
         let app_bytes_before = app.bytes();
 
@@ -200,9 +255,9 @@ impl Queue {
                 return Err(EnqueueError::Closed);
             }
             _ if was_full && admit == Admit::IfRoom => return Err(EnqueueError::Full),
-            Outgoing::App { header, payload } => app.put_app(header, payload),
+            Outgoing::App { header, payload, .. } => app.put_app(header, payload),
             Outgoing::Call(frame) => app.put_call(frame),
-            Outgoing::Encoded(encoded, _) => app.put_encoded(encoded),
+            Outgoing::Encoded { bytes, .. } => app.put_encoded(bytes),
             Outgoing::Frame(frame) if frame.has_payload() => app.put_frame(frame),
             Outgoing::Frame(frame) => {
                 let enqueue = || {
@@ -221,6 +276,9 @@ impl Queue {
             shares.on_queued(share, added);
             *frames = frames.wrapping_add(u32::from(share != Share::Signals));
             self.load.store(self.load() + added, Ordering::Relaxed);
+            if share == Share::Messages && !*has_sent_messages {
+                *has_sent_messages = frame.is_unreported_message();
+            }
         }
 
         let has_filled = shares.is_full(share) != was_full;
@@ -433,17 +491,22 @@ impl Connection {
         let Some(encoded) = compressed(&outgoing) else {
             return self.queue.enqueue(outgoing, admit);
         };
-        self.queue.enqueue(Outgoing::Encoded(&encoded, outgoing.share()), admit)
+        let share = outgoing.share();
+        let is_unreported_message = outgoing.is_unreported_message();
+        self.queue
+            .enqueue(Outgoing::Encoded { bytes: &encoded, share, is_unreported_message }, admit)
     }
 }
 
 /// Compresses a frame with a payload. `None` when that does not make it shorter.
 fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
     let bytes = match outgoing {
-        Outgoing::App { header, payload } => FRAME_PREFIX + header.encoded_len() + payload.len(),
+        Outgoing::App { header, payload, .. } => {
+            FRAME_PREFIX + header.encoded_len() + payload.len()
+        }
         Outgoing::Frame(frame) => frame.payload_frame_len(),
         Outgoing::Call(frame) => frame.payload_frame_len(),
-        Outgoing::Encoded(..) => 0,
+        Outgoing::Encoded { .. } => 0,
     };
     if bytes < COMPRESS_FROM {
         return None;
@@ -453,7 +516,7 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
     let mut encoded = Vec::with_capacity(FRAME_PREFIX + bytes);
     let mut out = Vec::new();
     match outgoing {
-        Outgoing::App { header, payload } => {
+        Outgoing::App { header, payload, .. } => {
             wire::encode_app(header, payload.len(), &mut encoded);
             payload.parts().iter().for_each(|part| encoded.extend_from_slice(part));
         }
@@ -462,7 +525,7 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
             encoded.extend_from_slice(rest);
         }
         Outgoing::Frame(frame) => wire::encode(frame, &mut encoded),
-        Outgoing::Encoded(..) => {}
+        Outgoing::Encoded { .. } => {}
     }
 
     let shorter = wire::compress_frame(&encoded, &mut out);
@@ -491,7 +554,7 @@ mod tests {
     fn enqueue(queue: &Queue, payload: &Bytes) -> Result<bool, EnqueueError> {
         let header = &AppHeader::default();
         let payload = Payload::Shared(payload);
-        queue.enqueue(Outgoing::App { header, payload }, Admit::IfRoom)
+        queue.enqueue(Outgoing::App { header, payload, may_relay: false }, Admit::IfRoom)
     }
 
     fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
@@ -580,6 +643,19 @@ mod tests {
     }
 
     #[test]
+    fn every_accepted_message_is_reported_by_a_take_or_by_the_close() {
+        let queue = Queue::new(LIMITS);
+        enqueue(&queue, &Bytes::new()).unwrap();
+        assert_eq!([(); 2].map(|()| queue.take_sent_messages()), [true, false]);
+
+        queue.begin_follower().unwrap();
+        assert!(!queue.take_sent_messages(), "a probe could still overtake it");
+        assert!(queue.close_with_sent_messages());
+        assert_eq!(queue.begin_follower(), Err(EnqueueError::Closed));
+        assert_eq!(enqueue(&queue, &Bytes::new()), Err(EnqueueError::Closed));
+    }
+
+    #[test]
     fn control_frames_have_their_own_queue_and_limit() {
         let queue = Queue::new(LIMITS);
         enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
@@ -637,7 +713,8 @@ mod tests {
         connection.assign(lane, LaneParams { max_frame: 1 << 20, compressed });
         let payload = Bytes::from(vec![7; length]);
         let header = AppHeader::default();
-        let message = Outgoing::App { header: &header, payload: Payload::Shared(&payload) };
+        let message =
+            Outgoing::App { header: &header, payload: Payload::Shared(&payload), may_relay: false };
         connection.compress_and_enqueue(message, Admit::IfRoom).unwrap();
         let frame = Frame::App { destination: header.destination, payload };
         connection.compress_and_enqueue(Outgoing::Frame(&frame), Admit::Always).unwrap();

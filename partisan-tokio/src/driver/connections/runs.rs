@@ -143,7 +143,14 @@ mod tests {
         let published = sender.driver.published.load_full();
         let lane = published.lane(receiver.id(), ChannelId::DEFAULT, None, 0).unwrap();
         lane.queue
-            .enqueue(Outgoing::Encoded(&bytes.into(), Share::Messages), Admit::Always)
+            .enqueue(
+                Outgoing::Encoded {
+                    bytes: &bytes.into(),
+                    share: Share::Messages,
+                    is_unreported_message: true,
+                },
+                Admit::Always,
+            )
             .unwrap();
 
         tokio::time::timeout(deadline, lane.ended()).await.unwrap();

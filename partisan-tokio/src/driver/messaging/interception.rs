@@ -126,11 +126,11 @@ impl Interception {
                 return whole
                     .map_or(Ok(false), |it| self.intercept(connection, Outgoing::Frame(&it)));
             }
-            Outgoing::App { header, payload } => {
+            Outgoing::App { header, payload, .. } => {
                 Some((Kind::Message(&header.destination), payload.parts()[0]))
             }
             Outgoing::Frame(frame) => Kind::of(frame),
-            Outgoing::Encoded(..) => None,
+            Outgoing::Encoded { .. } => None,
         };
         let fate = self.fate(connection, Side::Sending, shown);
 
@@ -239,14 +239,14 @@ impl Outgoing<'_> {
     /// Converts this to a frame of the core. `None` when it is encoded already.
     pub(crate) fn to_frame(self) -> Option<Frame> {
         match self {
-            Self::App { header: AppHeader { destination }, payload } => {
+            Self::App { header: AppHeader { destination }, payload, .. } => {
                 let destination = destination.clone();
                 let payload = payload.to_bytes();
                 Some(Frame::App { destination, payload })
             }
             Self::Frame(frame) => Some(frame.clone()),
             Self::Call(frame) => Some(frame.clone().into()),
-            Self::Encoded(..) => None,
+            Self::Encoded { .. } => None,
         }
     }
 }

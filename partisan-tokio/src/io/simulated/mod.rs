@@ -308,6 +308,20 @@ impl SimulatedNetwork {
         }
     }
 
+    /// Resets one connection, as a firewall does. `direction` is the ID of either of its directions, from
+    /// [`NetworkEvent::Sent`]. The sender of that direction gets an error at once. Unless `are_both_told`,
+    /// the other node notices nothing, and what it sends there is lost.
+    pub fn reset_connection(&self, direction: u64, are_both_told: bool) {
+        for pipe in self.pipes() {
+            let mut pipe = pipe.lock();
+            match pipe.id {
+                id if id / 2 != direction / 2 => {}
+                _ if are_both_told => pipe.reset(),
+                id => pipe.lose(id != direction),
+            }
+        }
+    }
+
     /// Simulates a power failure of a node's machine. Its peers are not notified: their connections
     /// go silent, and are reset when the node restarts. Its [`Disk`] keeps what was synced.
     pub fn crash(&self, node: NodeId) {

@@ -38,7 +38,7 @@ impl SimulatedListener {
 /// One direction of a connection.
 #[derive(Debug)]
 pub(super) struct Pipe {
-    id: u64,
+    pub(super) id: u64,
     pub(super) from: IpAddr,
     pub(super) to: IpAddr,
     /// The writes that wait for the sender's uplink.
@@ -56,7 +56,8 @@ pub(super) struct Pipe {
     /// The receiver has dropped its end.
     is_closed: bool,
     pub(super) is_reset: bool,
-    /// The machine at one end has lost power. The other end is not notified.
+    is_reset_at_reader: bool,
+    /// Writes vanish without an error, as after one end has lost power.
     pub(super) is_lost: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -76,6 +77,7 @@ impl Pipe {
             is_shut: false,
             is_closed: false,
             is_reset: false,
+            is_reset_at_reader: false,
             is_lost: false,
             reader: None,
             writer: None,
@@ -120,6 +122,14 @@ impl Pipe {
             self.in_flight.extend(unsent.map(|data| (soon, data)));
         }
         drop(state);
+        self.wake();
+    }
+
+    /// Loses what is in flight and all later writes. The writer is never told.
+    pub(super) fn lose(&mut self, is_reader_told: bool) {
+        self.is_lost = true;
+        self.is_reset_at_reader = is_reader_told;
+        self.bytes -= self.in_flight.drain(..).map(|(_, data)| data.len()).sum::<usize>();
         self.wake();
     }
 
@@ -209,7 +219,7 @@ impl SimulatedStream {
         access: Access,
     ) -> Result<io::Result<()>, Option<Instant>> {
         let mut pipe = self.incoming.lock();
-        if pipe.is_reset {
+        if pipe.is_reset || pipe.is_reset_at_reader {
             return Ok(Err(ErrorKind::ConnectionReset.into()));
         }
         pipe.reader = Some(cx.waker().clone());

@@ -1,5 +1,6 @@
 //! Processes on simulated nodes.
 
+mod broken_lanes;
 mod checkers;
 
 use std::rc::Rc;

@@ -12,11 +12,11 @@ use partisan_proto::processes::behaviour::{
     ChildSpec, ServerProcess, ServerRef, Supervisor, SupervisorProcess,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::{Config, Duration, ExitReason, Instant, NodeId, ProcessId};
+use partisan_proto::{ChannelId, Config, Duration, ExitReason, Instant, NodeId, ProcessId};
 use partisan_sim::draw::{Label, draw};
 use partisan_sim::run::fault::{FaultClass, draw_faults};
 use partisan_sim::world::node_name;
-use partisan_sim::{Restart as NodeRestart, World, tier};
+use partisan_sim::{Cut, Restart as NodeRestart, World, tier};
 
 use crate::actors::{Killer, Worker};
 use crate::setup::{form_mesh, is_mesh, name, watched};
@@ -131,6 +131,23 @@ fn heal(world: &mut World) {
         }
     }
     world.run_for(RECOVERY_TIME);
+}
+
+#[test]
+fn a_lane_that_may_have_lost_a_message_leaves_the_remote_children_alone() {
+    let mut world = cluster(1);
+    world.run_for(Duration::from_secs(5));
+    let before = workers(&world);
+    assert_eq!(before.len(), CHILDREN.len());
+
+    for host in 1..NODES {
+        world.send(0, host, ChannelId::DEFAULT, None, "x");
+        world.send(host, 0, ChannelId::DEFAULT, None, "x");
+        // The first connection is that of the membership channel.
+        world.cut_one((0, host), 1, Cut::Reset);
+    }
+    world.run_for(Duration::from_secs(10));
+    assert_eq!(workers(&world), before);
 }
 
 #[test]

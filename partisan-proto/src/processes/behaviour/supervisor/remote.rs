@@ -143,7 +143,7 @@ impl SupervisorEngine {
         match result.map(|payload| place.read(&payload)) {
             Ok(Ok(process)) => {
                 if let Some(process) = process {
-                    cx.monitor(process);
+                    cx.monitor_in_session(process);
                 }
                 self.on_child_started(cx, key, process);
             }

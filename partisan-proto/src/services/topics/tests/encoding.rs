@@ -11,6 +11,18 @@ fn the_messages_about_a_previous_incarnation_keep_their_encoding() {
 }
 
 #[test]
+fn a_broken_lane_fires_no_monitor_for_a_stamp() {
+    use crate::interface::declaration::is_unreported_message;
+
+    let forwarder = crate::wire::Destination::of(&process(2, 3).into());
+    for message in [ForwarderMessage::Watermark, ForwarderMessage::NeverSent] {
+        let payload = message(stamp(u64::MAX, 300)).write();
+        let is_unreported = |may_relay| is_unreported_message(&forwarder, &payload, may_relay);
+        assert_eq!([true, false].map(is_unreported), [false, true]);
+    }
+}
+
+#[test]
 fn the_details_of_a_link_and_the_denial_of_a_stamp_never_change() {
     let from = process(2, 3);
     let number = FIRST_EPOCH + 1;
