@@ -46,7 +46,7 @@
 //! | Place | Reason | Who is told |
 //! |---|---|---|
 //! | **Faults** | | |
-//! | A lane or a session that breaks | Plain messages are not retransmitted. | The sender's monitors and links fire. |
+//! | A lane or a session that breaks, or a lane that stays down for a timer's message | Plain messages are not retransmitted. | The sender's monitors and links fire. |
 //! | A cast or a timer's message for a peer that is down or unknown | Waiting for a dead node would block the sender for good. | `casts_lost`, and monitors fire at once |
 //! | The queue for a member, a lane or a session on demand that fails to open | The same | `casts_lost` or `OnDemandCounters::dropped`, `MessagesDropped`, and the destination's monitors and links |
 //! | An acknowledged message that expires | Its receiver has not answered for `delivery.expire_after`. | The send, or its handle |

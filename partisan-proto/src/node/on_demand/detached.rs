@@ -6,7 +6,7 @@
 
 use core::hash::{Hash, Hasher};
 
-use super::{ENTRY_BYTES, Entry, Parts, send_accepted};
+use super::{ENTRY_BYTES, Entry, Parts};
 use crate::connections::Need;
 use crate::interface::{Answer, Context, Lane, Send, Share};
 use crate::processes::host::{OUTPUT_BYTES_MAX, Sender};
@@ -85,7 +85,7 @@ impl Parts<'_> {
 
         if is_awaited {
             self.wait(cx, to, Entry::Cast(send, Sender::Detached), Need::Required);
-        } else if !send_accepted(cx, &send) {
+        } else if !self.transport.send_accepted(cx, &send) {
             return Err(CommandError::LaneDown(to));
         }
         Ok(Answer::Done)

@@ -2,6 +2,7 @@
 
 mod acknowledged;
 mod bounds;
+mod broken_lanes;
 mod floods;
 mod groups;
 mod handles;
