@@ -18,7 +18,7 @@ use super::messages::{Batch, Link, Policies};
 use super::progress::{NODE_PATIENCE, Progress};
 use super::rounds::RoundState;
 use crate::types::rtt::Rtt;
-use crate::types::{Duration, Instant, ProcessId};
+use crate::types::{Duration, Incarnation, Instant, ProcessId};
 
 /// The bounds of the exponential backoff between retransmissions.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -35,6 +35,9 @@ pub(super) struct Peer {
     pub(super) epoch: u64,
     /// The peer's epoch for the link, or zero while that is unknown.
     pub(super) peer_epoch: u64,
+    /// The incarnation in which the peer's node has last named it as its server, if it has. A node that
+    /// rejoins takes a new incarnation and keeps its server.
+    pub(super) identified_in: Option<Incarnation>,
     /// Whether this server has never had a link to the peer, nor missed its node. A reset clears it.
     pub(super) is_stranger: bool,
     /// Whether the peer has left two messages unanswered, and has sent nothing since.
@@ -83,7 +86,8 @@ impl Peer {
         let behind_since = self.behind_since;
         let progress = core::mem::take(&mut self.progress);
         let round_state = self.round_state.after_reset();
-        *self = Self { behind_since, progress, round_state, ..Self::new(epoch) };
+        let identified_in = self.identified_in;
+        *self = Self { identified_in, behind_since, progress, round_state, ..Self::new(epoch) };
     }
 
     /// Starts over because the peer has a new epoch.

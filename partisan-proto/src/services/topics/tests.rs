@@ -2,6 +2,7 @@
 
 mod distant;
 mod encoding;
+mod goodbyes;
 
 use alloc::string::ToString;
 use alloc::vec;

@@ -52,6 +52,8 @@ const MAX_REPLAY_DELAY: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Departed {
     pub(super) peer_epoch: u64,
+    /// The last incarnation of its node in which the server is known to have run.
+    run: Incarnation,
     due: Instant,
     /// The version of the local interests that the server had confirmed.
     confirmed: u64,
@@ -164,6 +166,7 @@ impl TopicServer {
 
             let departed = Departed {
                 peer_epoch: peer.peer_epoch,
+                run: peer.identified_in.unwrap_or(server.birth),
                 due: now + self.rtt.dial(TICK),
                 confirmed: peer.confirmed.unwrap_or(0),
                 offered: peer.round_state.offered.filter(|_| peer.confirmed.is_none()),
@@ -378,7 +381,11 @@ impl TopicServer {
     pub(super) fn on_unknown_server(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
         let node = server.node;
         // This is either a restart or a late message from an old server. The node can tell which.
-        if peer_on(&self.peers, node).is_some() || self.absent.has_stopped(server) {
+        // It can also tell whether the server runs in the incarnation of its session.
+        if peer_on(&self.peers, node).is_some()
+            || self.absent.has_stopped(server)
+            || self.discovery.incarnation_of(node).is_some_and(|run| run != server.birth)
+        {
             self.discovery.identify(cx, node);
         }
 
@@ -459,6 +466,9 @@ impl TopicServer {
             departed.gaps_after = if link.has_published { departed.confirmed } else { u64::MAX };
             departed.gaps_up_to = self.subscriptions.confirmed;
             departed.watermarks = Some(watermarks);
+            // Race: a session with the node's next incarnation may have overtaken the goodbye, so the
+            // current session does not show which incarnation has stopped.
+            let run = departed.run;
 
             // The server's last syncs may have arrived after the group reported its end, and opened
             // new links. It never knew of those links, so they must not cause a gap. No link
@@ -469,8 +479,7 @@ impl TopicServer {
                     || (link.has_published && *epoch < link.peer_epoch)
             });
 
-            let ProcessId { node, birth, .. } = link.from;
-            let run = self.discovery.incarnation_of(node).unwrap_or(birth);
+            let node = link.from.node;
             let has_gap = self.absent.add(node, Absence::Stopped(link.from, run));
             self.subscriptions.report_gap_if(cx, has_gap);
             // A relayed goodbye may arrive after the node's next incarnation was discovered.
@@ -494,8 +503,11 @@ impl TopicServer {
             }
             self.distant.on_progress(cx.now(), node);
             self.add_peer(cx, server);
-            // Probe the server, to check that both sides still agree on the link.
-            self.peers.entry(server).and_modify(|peer| peer.progress.probe(cx.now()));
+            if let Some(peer) = self.peers.get_mut(&server) {
+                peer.identified_in = self.discovery.incarnation_of(node);
+                // Probe the server, to check that both sides still agree on the link.
+                peer.progress.probe(cx.now());
+            }
         }
         self.on_returned(cx, node, None);
         self.sync_all(cx);
