@@ -120,6 +120,7 @@ impl Settings {
 /// The error for a file with a secret or a key that every user can write, or can read unless its mount is
 /// read-only. Docker and Kubernetes mount such files for one container.
 #[cfg(unix)]
+#[cfg_attr(not(feature = "service"), allow(unreachable_pub, reason = "`service` exports it"))]
 #[must_use]
 pub fn open_file_error(path: &Path) -> Option<String> {
     use std::os::unix::fs::PermissionsExt;
@@ -142,6 +143,7 @@ pub fn open_file_error(path: &Path) -> Option<String> {
 
 /// Other systems have no such permission bits.
 #[cfg(not(unix))]
+#[cfg_attr(not(feature = "service"), allow(unreachable_pub, reason = "`service` exports it"))]
 #[must_use]
 pub const fn open_file_error(_path: &Path) -> Option<String> {
     None
