@@ -6,12 +6,16 @@
 
 use alloc::vec::Vec;
 
+use super::POLL_INTERVAL;
 use crate::processes::host::{Activity, ProcessKind};
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant, Serial};
 
 /// How many passes may find no progress. It bounds the wait for casts in a cycle, and for steady casts to many servers.
 const MAX_REPEATS: u8 = 4;
+/// The search for casts from outside visits all processes. It waits one poll interval longer for every this many,
+/// so that it takes only a small part of the driver's time.
+const PROCESSES_PER_POLL: usize = 4_096;
 
 #[derive(Debug)]
 pub(super) struct Draining {
@@ -24,6 +28,8 @@ pub(super) struct Draining {
     fewest_casts: (u64, Instant),
     /// Whether more casts than those were seen after the timeout, so that they come from outside.
     is_fed: bool,
+    /// When the next search for those may begin.
+    search_at: Instant,
     awaited: Vec<Awaited>,
     /// Whether work has finished in this pass, which may have caused new work.
     has_finished_work: bool,
@@ -47,6 +53,7 @@ impl Draining {
             seen: OrderedSet::new(),
             fewest_casts: (u64::MAX, Instant::ZERO),
             is_fed: false,
+            search_at: Instant::ZERO,
             awaited: Vec::new(),
             has_finished_work: true,
             stalled: OrderedSet::new(),
@@ -64,7 +71,13 @@ impl Draining {
         self.has_finished_work |= has_functions;
         self.check_awaited(now, &activity);
         let (fewest, since) = self.fewest_casts;
-        if self.has_begun && !self.is_fed && now.since(since) >= self.timeout {
+        if self.has_begun
+            && !self.is_fed
+            && now.since(since) >= self.timeout
+            && now >= self.search_at
+        {
+            let polls = processes.clone().count() / PROCESSES_PER_POLL;
+            self.search_at = now + POLL_INTERVAL * polls as u32;
             let others = processes.clone().filter(|it| !self.stalled.contains(it));
             let servers = others.filter_map(&activity).filter(|it| it.kind == ProcessKind::Server);
             self.is_fed = servers.map(|it| u64::from(it.workload.casts)).sum::<u64>() > fewest;

@@ -71,3 +71,21 @@ fn the_passes_follow_a_chain_but_neither_a_hang_nor_an_endless_sender_nor_a_cycl
     assert_eq!(polls(|n| [(n, 50_000), (0, 0)]), 1);
     assert_eq!(polls(|n| [(n.div_ceil(2), 1 - n % 2), (n / 2, n % 2)]), 6);
 }
+
+#[test]
+fn a_long_pass_does_not_visit_many_idle_processes_at_each_poll() {
+    const PROCESSES: u64 = 50_000;
+    let mut draining = Draining::new(SECOND);
+    let visits = Cell::new(0);
+    for poll in 0..200 {
+        let activity = |Serial(serial)| {
+            visits.set(visits.get() + 1);
+            let casts = if serial == 0 { 200 - poll } else { 0 };
+            let workload = Workload { handled: poll, casts, ..Workload::default() };
+            Some(Activity { kind: ProcessKind::Server, workload, ..Activity::default() })
+        };
+        let now = Instant::ZERO + POLL_INTERVAL * poll;
+        assert!(draining.poll(now, false, (0..PROCESSES).map(Serial), activity));
+    }
+    assert!(visits.get() < 12 * PROCESSES, "{}", visits.get());
+}
