@@ -19,6 +19,7 @@ pub struct ShutdownReport {
     /// How many keyed servers their shards have killed.
     pub killed_keyed_servers: usize,
     /// How many queued casts and messages were dropped, because their servers had to skip to `terminate`, or were killed.
+    /// The queued casts to functions that never started count too.
     pub skipped_messages: usize,
     /// How many casts and messages reached a server after it was asked to stop. They are no cut.
     pub late_messages: usize,

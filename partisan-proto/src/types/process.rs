@@ -91,6 +91,27 @@ pub struct ReplyTo {
     pub request: RequestId,
 }
 
+impl RequestId {
+    /// The numbers of casts have this bit, and no higher one. This is part of the wire format. A node
+    /// that does not know it serves the request as a call without a timeout.
+    const CAST: u64 = 1 << 47;
+
+    /// The identifier of a cast to a function. `number` is below 2^47.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn of_cast(owner: Serial, number: u64) -> Self {
+        Self { owner, number: number | Self::CAST }
+    }
+
+    /// Whether this is the identifier of a cast to a function.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub const fn is_cast(&self) -> bool {
+        self.number / Self::CAST == 1
+    }
+}
+
 impl ReplyTo {
     /// The process that made the request.
     #[must_use]

@@ -284,6 +284,16 @@ mod tests {
     }
 
     #[test]
+    fn the_mark_of_a_cast_is_stable_and_leaves_the_request_without_a_timeout() {
+        let request = RequestId::of_cast(Serial(1), 5);
+        let mut sent = RequestHeader { request, ..header(1, 1) }.with_timeout(None);
+        assert_eq!(sent.request.number, 0x71AE_8000_0000_0005);
+        assert_eq!(sent.take_timeout(), Some(None));
+        assert!(sent.request.is_cast());
+        assert!([5, u64::MAX].iter().all(|number| !header(1, *number).request.is_cast()));
+    }
+
+    #[test]
     fn a_shortened_timeout_keeps_the_trace_mark() {
         let traced = |seconds| {
             let mut header = header(1, 1).with_timeout(Some(Duration::from_secs(seconds)));

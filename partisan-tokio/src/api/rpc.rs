@@ -137,8 +137,8 @@ impl Node {
         self.driver.add_function(name, Arc::new(move |payload| Box::pin(run(payload))))
     }
 
-    /// Removes a registered function. Calls in progress go on. Returns whether there was such a
-    /// function.
+    /// Removes a registered function. Calls in progress go on, and queued casts still run. Returns
+    /// whether there was such a function.
     pub fn unregister_function(&self, name: &str) -> bool {
         self.driver.functions.remove(name)
     }
@@ -150,7 +150,7 @@ impl Node {
     /// Returns `None` in any other task, and for a call without a timeout.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
-        self.driver.time_left(&REQUEST.try_get().ok()?)
+        self.driver.time_left(&REQUEST.try_get().ok()??)
     }
 
     /// Like [`Node::rpc`], with raw bytes as argument and result.
@@ -191,17 +191,25 @@ impl Node {
     /// Calls a function and ignores its result (`rpc:cast/4`). The timeout limits only how long the
     /// request waits for its lane to open or to have capacity. This method does not wait for that.
     ///
-    /// `Ok` does not mean that the request was sent. One that cannot be sent, for example because
-    /// its node is down, is logged and counted in `casts_lost`, like a server's cast. This node
+    /// Casts take up to seven eighths of their node's
+    /// [`running_functions`](crate::settings::DriverConfig::running_functions). It queues further
+    /// ones, and starts them in FIFO order. The queue holds 64 MiB, where a cast counts 256 bytes
+    /// more than its argument. Beyond that, the node refuses casts. A call may overtake a queued cast.
+    ///
+    /// `Ok` does not mean that the function runs. A cast that another node refuses, or that cannot
+    /// be sent, is logged and counted in this node's `casts_lost`. This node
     /// also logs a warning if the function does not exist, cannot decode the argument or returns an
-    /// error, provided that it learns of that within the timeout.
+    /// error, provided that it learns of that within the timeout. For a cast that was queued, the
+    /// function's node logs that warning.
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
     /// # Errors
     /// [`RequestError`] if the name or the argument is invalid, or if this node has stopped.
-    /// [`Failure::Overloaded`] if its lane sheds load, or `calls.max_waiting_bytes` are already
-    /// queued for it.
+    /// [`Failure::Overloaded`] if its lane sheds load, `calls.max_waiting_bytes` are already
+    /// queued for it, or this node refuses a cast to its own function.
+    /// [`CallError::TooManyCalls`](crate::CallError::TooManyCalls) at `calls.max_asked`, toward which
+    /// a cast counts until it is queued, has run or has timed out.
     pub async fn rpc_cast<T: Serialize + ?Sized>(
         &self,
         node: impl Into<Recipient>,
@@ -217,7 +225,7 @@ impl Node {
         let own = &self.driver.own;
         self.in_order().await;
         own.gone().map_or(Ok(()), Err)?;
-        let request = RequestId { owner: own.id.serial, number: own.number() };
+        let request = RequestId::of_cast(own.id.serial, own.number());
         let call = Call { request, server, payload, timeout, lane };
         let is_cast = true;
         let mut cast = PendingCall::any(Arc::clone(&self.driver), &self.order, call, is_cast).await;

@@ -84,8 +84,8 @@ pub struct DriverConfig {
     #[serde(with = "duration_text")]
     pub process_grace: Duration,
     /// The maximum number of concurrent calls to registered functions: 1 to 1,048,576. Further
-    /// requests fail with
-    /// [`Failure::Overloaded`](partisan_proto::types::Failure::Overloaded). Default 4,096.
+    /// calls fail with [`Failure::Overloaded`](partisan_proto::types::Failure::Overloaded), and
+    /// further [casts](crate::Node::rpc_cast) are queued. Default 4,096.
     pub running_functions: usize,
     /// The maximum number of messages that interposers delay at a time: up to 1,048,576. Further
     /// messages pass without delay, and are counted. Default 65,536.

@@ -188,9 +188,7 @@ impl Driver {
         let Server::Function(to, function) = server else { return };
         let cause = match outcome {
             Err(CallError::NotSent(error)) => return self.on_cast_lost(*to, &error.clone().into()),
-            Err(CallError::TooManyCalls { .. } | CallError::Failed(Failure::Overloaded)) => {
-                return self.on_cast_lost(*to, &CommandError::QueueFull(*to).into());
-            }
+            Err(CallError::Failed(Failure::Overloaded)) => return self.on_cast_refused(*to),
             Err(CallError::Failed(Failure::NoFunction)) => "there is no such function",
             Err(CallError::Failed(Failure::NotUnderstood)) => "its argument has another type",
             // The error itself is the application's data.

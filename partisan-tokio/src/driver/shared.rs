@@ -92,8 +92,8 @@ pub struct NodeCounters {
     pub reported_errors: u64,
     /// Warnings that behaviors reported.
     pub reported_warnings: u64,
-    /// Casts, `rpc_cast`s and messages of actors that could not be sent. Casts to servers that were first
-    /// queued for a session on demand count in `OnDemandCounters::dropped` instead.
+    /// Casts, `rpc_cast`s and messages of actors that could not be sent, and `rpc_cast`s that their node has
+    /// refused. Casts to servers that were first queued for a session on demand count in `OnDemandCounters::dropped` instead.
     pub casts_lost: u64,
     /// Keyed servers that were killed when their grace period expired. Kills during a shard handoff
     /// are counted when the handoff completes.

@@ -83,7 +83,11 @@ fn driver(all: &NodeCounters) -> [Counter; 10] {
         ("reported_warnings", "Warnings that behaviors reported.", all.reported_warnings),
         ("servers_killed", "Keyed servers killed after their grace period.", all.servers_killed),
         ("runtime_lags", "Timers of the node that ran at least 20 ms late.", all.runtime_lags),
-        ("casts_lost", "Casts, and messages of actors, that could not be sent.", all.casts_lost),
+        (
+            "casts_lost",
+            "Casts, and messages of actors, that could not be sent or were refused.",
+            all.casts_lost,
+        ),
     ]
 }
 

@@ -37,8 +37,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///    stopped serving 3 s ago, or has only servers that were busy for 3 s before. It begins after 12 s at the latest, unless the application has set
 ///    their grace period.
 /// 2. **Handlers and queued casts** finish, while all processes still run. The node spawns no more of them. It waits
-///    for a server while its backlog shrinks and no sender waits for room, and 2.5 s for a handler or a function. It
-///    follows casts from server to server, until they have returned four times without becoming fewer, or
+///    for a server while its backlog shrinks and no sender waits for room, and 2.5 s for a handler or a function. The
+///    wait for functions lasts while their queue of casts shrinks. It follows casts from server to server, until they have returned four times without becoming fewer, or
 ///    still grow in number after 2.5 s.
 /// 3. **Processes** stop. A server handles its mailbox and runs `terminate`. Any other process gets an exit signal
 ///    if it traps exits. Otherwise an actor exits after its running handler, and a task is canceled. A supervisor
@@ -85,7 +85,7 @@ pub struct Stop {
 enum Phase {
     Keyed(Shrinking<1>),
     Closing,
-    Handlers { draining: Draining, functions_until: Instant },
+    Handlers { draining: Draining, timeout: Duration, queued_casts: Shrinking<1> },
     Processes { casts_until: Instant },
     Services { until: Instant },
     Unsent(Shrinking<4>),
@@ -311,13 +311,15 @@ impl Stop {
             Phase::Closing => {
                 self.add_processes(view);
                 let timeout = self.schedule.grace().min(PROCESS_GRACE) / 2;
-                Phase::Handlers { draining: Draining::new(timeout), functions_until: now + timeout }
+                let queued_casts = Shrinking::new(now);
+                Phase::Handlers { draining: Draining::new(timeout), timeout, queued_casts }
             }
 
             Phase::Handlers { .. } if !is_poll_due => return Advance::Wait,
-            Phase::Handlers { draining, functions_until } => {
-                let has_functions =
-                    now < *functions_until && (view.has_functions() || node.has_waiting_casts());
+            Phase::Handlers { draining, timeout, queued_casts } => {
+                let has_functions = queued_casts.stalled_for(now, [view.queued_casts()]) < *timeout
+                    && now < self.schedule.first_cut()
+                    && (view.has_functions() || node.has_waiting_casts());
                 let processes = self.running.keys().copied();
                 if draining.poll(now, has_functions, processes, |it| view.activity(it))
                     && !self.is_past_first_cut
@@ -370,6 +372,7 @@ impl Stop {
     fn say_goodbye(&mut self, now: Instant, counts: [usize; 4], view: &impl StopView) -> StopStep {
         let [bytes, waiting, _, broadcasts] = counts;
         self.report.has_canceled_functions = view.has_functions();
+        self.report.skipped_messages += view.queued_casts();
         self.report.has_dropped_work = view.has_own_work();
         self.report.unsent_bytes = bytes;
         self.report.unacknowledged_messages = view.node().deliveries().0;

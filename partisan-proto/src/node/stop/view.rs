@@ -20,9 +20,13 @@ pub trait StopView {
     fn label(&self, process: Serial) -> String;
     /// What the driver has yet to send.
     fn unsent(&self) -> Unsent;
-    /// Whether a registered function is running.
+    /// Whether a registered function is running or queued.
     fn has_functions(&self) -> bool {
         false
+    }
+    /// How many casts to functions are queued. The driver drops them at the goodbye.
+    fn queued_casts(&self) -> usize {
+        0
     }
     /// Whether the program's own work, which is no process, has yet to finish.
     fn has_own_work(&self) -> bool {

@@ -73,6 +73,7 @@
 //! | `CallTable` | the state: one entry and one deadline for each open call, and the limits |
 //! | `Calls` | the logic: one method for each event in the life of a call |
 //! | `CallDriver` | what `Calls` needs from a driver: the table, connections, servers, callers |
+//! | `FunctionLimit` | for a driver whose functions run concurrently: which requests run, wait or are refused |
 //! | `CallSlot` | optional: holds one local call outside the table, so that threads share no lock |
 //!
 //! A [`Node`](crate::Node) uses these types itself, so most drivers never see them. A
@@ -110,6 +111,7 @@ mod class;
 mod counters;
 mod ended;
 mod followers;
+mod functions;
 mod go_away;
 mod missed;
 mod open;
@@ -136,6 +138,7 @@ pub(crate) use self::callers::Callers;
 pub use self::callers::SharedCallers;
 pub(crate) use self::ended::{ask_which_ended, read_ended};
 pub use self::followers::follower_bytes;
+pub use self::functions::{CastAdmission, FunctionLimit, FunctionPermit};
 pub(crate) use self::queue::Take;
 pub use self::queue::{Serving, Turn};
 pub use self::rules::Calls;
@@ -195,6 +198,9 @@ pub trait CallDriver {
 
     /// Gives a caller the outcome of its call.
     fn complete(&mut self, caller: Self::Caller, call: ReplyTo, outcome: Result<Bytes, CallError>);
+
+    /// Called when a peer has refused a cast whose caller already has its timeout.
+    fn on_late_refusal(&mut self, _peer: NodeId) {}
 
     /// Whether this caller's calls are abandoned when its process exits. If not, the driver must
     /// abandon them itself.

@@ -38,7 +38,7 @@ impl<D: CallDriver> Calls<D> {
     }
 
     /// Like [`Calls::call`], for a caller that ignores the reply. A request that reaches its server
-    /// is handled, however late it is.
+    /// is handled, however late it is. Its identifier comes from [`RequestId::of_cast`].
     pub fn cast(&mut self, call: Call, caller: D::Caller) {
         // A lone sender has many casts open at once, and they stay on its lane.
         let can_spread = false;
@@ -218,7 +218,10 @@ impl<D: CallDriver> Calls<D> {
         let now = self.0.now();
         let address = ReplyTo { node: peer, birth, request };
         let mut table = self.0.table();
-        table.on_caller_gone(now, &address);
+        // The reply to a cast stays in the backlog, because its sender must learn of a refusal.
+        if !request.is_cast() || table.contains(&address) {
+            table.on_caller_gone(now, &address);
+        }
         table.ledger.on_abandoned(&address);
     }
 
@@ -581,7 +584,13 @@ impl<D: CallDriver> Calls<D> {
         result: Result<Bytes, Failure>,
     ) {
         let mut table = self.0.table();
-        let Some(call) = table.end_by_reply(&mut address) else { return };
+        let Some(call) = table.end_by_reply(&mut address) else {
+            drop(table);
+            if address.request.is_cast() && is_overload(&result) {
+                self.0.on_late_refusal(reply_route.map_or(address.node, |route| route.peer));
+            }
+            return;
+        };
         table.counters.overloaded += u64::from(reply_route.is_none() && is_overload(&result));
         drop(table);
         self.complete(address, call, reply_route, result.map_err(CallError::Failed));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::driver::call::{CallDriver, Calls, Deadline};
 use partisan_proto::interface::{Call, Lane, Request, Servant, Server};
-use partisan_proto::types::{CallError, ReplyTo, RequestId, Serial, Target};
+use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId, Serial, Target};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -131,8 +131,14 @@ impl<'a> PendingCall<'a> {
         if let Some(mut receiver) = pending.outcome.take_if(|_| is_detached) {
             // An outcome that comes after this is counted by the thread that has it.
             receiver.close();
-            if let Some((server, outcome)) = cast_to.zip(receiver.try_recv().ok()) {
-                pending.driver.on_cast_outcome(&server, &outcome);
+            match cast_to.zip(receiver.try_recv().ok()) {
+                Some((_, Err(error))) if is_overload(&error) => {
+                    let (sender, refusal) = oneshot::channel();
+                    _ = sender.send(Err(error));
+                    pending.outcome = Some(refusal);
+                }
+                Some((server, outcome)) => pending.driver.on_cast_outcome(&server, &outcome),
+                None => {}
             }
         }
         pending
@@ -191,4 +197,8 @@ impl fmt::Debug for PendingCall<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PendingCall").field("request", &self.request).finish_non_exhaustive()
     }
+}
+
+const fn is_overload(error: &CallError) -> bool {
+    matches!(error, CallError::TooManyCalls { .. } | CallError::Failed(Failure::Overloaded))
 }

@@ -176,6 +176,10 @@ impl CallDriver for CallAdapter<'_> {
         }
     }
 
+    fn on_late_refusal(&mut self, peer: NodeId) {
+        self.driver.on_cast_refused(peer);
+    }
+
     fn ends_with_process(caller: &Caller) -> bool {
         matches!(caller, Caller::Actor(_))
     }

@@ -75,6 +75,10 @@ impl StopView for View<'_> {
         self.has_functions
     }
 
+    fn queued_casts(&self) -> usize {
+        self.event_loop.driver.functions.queued_casts()
+    }
+
     fn has_own_work(&self) -> bool {
         self.event_loop.driver.shutdown.has_own_work.load(Ordering::Acquire)
     }
@@ -161,6 +165,7 @@ impl EventLoop {
         let Some(Stopping { stop, leaves, replies, .. }) = self.processes.stopping.take() else {
             return;
         };
+        self.driver.functions.drop_queued_casts();
         *self.driver.shutdown.report.lock() = Some(stop.into_report());
         self.processes.shutdown_deadline = Some(deadline);
 

@@ -9,26 +9,29 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use partisan_proto::driver::call::ServerKind;
+use partisan_proto::driver::call::{
+    CastAdmission, FunctionLimit, FunctionPermit, ServerKind, SharedCallers,
+};
 use partisan_proto::driver::host::{catch_as_failure, catch_panic};
 use partisan_proto::types::{Failure, MAX_REASON, NotWritten, ReasonBytes, ReplyTo, write_whole};
 use partisan_proto::{ExitReason, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 
-use super::runners::{Job, Runners};
+use super::runners::{Invocation, Job, Origin, Runners};
 use crate::driver::Driver;
 use crate::driver::calls::handled::KindId;
 use crate::driver::event_loop::LoopRequest;
 use crate::driver::processes::ProcessState;
 use crate::driver::processes::spawn::Task;
 use crate::types::error::NodeError;
-use crate::types::panics::Contained;
+use crate::types::log_limit::LogLimit;
+use crate::types::panics::{Contained, caught};
 use crate::types::sync::Mutex;
 
-/// The limit on the total size of the arguments of all running functions, in bytes.
-const MAX_ARGUMENT_BYTES: u64 = 256 << 20;
+const QUEUE_FULL: &str = "this node refuses casts, because their queue for functions is full; \
+                          send fewer, or raise `driver.running_functions`";
 
 type ByName<T> = HashMap<ProcessName, T, RandomState>;
 
@@ -46,12 +49,11 @@ pub(crate) struct Functions {
     /// Each function has the ID of its metrics, assigned on its first call.
     functions: Mutex<ByName<(Function, Option<KindId>)>>,
     factories: Mutex<ByName<Factory>>,
-    /// Limits concurrency: a running function holds one permit, or several if its argument is
-    /// large. Closed when the node has stopped.
-    permits: Arc<Semaphore>,
+    limit: Mutex<FunctionLimit<Invocation>>,
     /// The same for the library's functions. A shutdown does not wait for those, because one may stall on a disk.
-    reserved_permits: Arc<Semaphore>,
-    max_permits: u64,
+    /// Closed when the node has stopped.
+    reserved_limit: Mutex<FunctionLimit<Invocation>>,
+    refusals: Mutex<LogLimit>,
     runners: Runners,
     /// Whether remote and local calls to application functions are allowed. Shutdown clears both.
     allows_remote: AtomicBool,
@@ -60,18 +62,18 @@ pub(crate) struct Functions {
 
 impl fmt::Debug for Functions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Functions").field("permits", &self.permits).finish_non_exhaustive()
+        f.debug_struct("Functions").finish_non_exhaustive()
     }
 }
 
 impl Functions {
-    pub(crate) fn new(permits: usize) -> Self {
+    pub(crate) fn new(max_running: usize) -> Self {
         Self {
             functions: Mutex::default(),
             factories: Mutex::default(),
-            permits: Arc::new(Semaphore::new(permits)),
-            reserved_permits: Arc::new(Semaphore::new(permits)),
-            max_permits: permits as u64,
+            limit: Mutex::new(FunctionLimit::new(max_running)),
+            reserved_limit: Mutex::new(FunctionLimit::new(max_running)),
+            refusals: Mutex::default(),
             runners: Runners::new(),
             allows_remote: AtomicBool::new(true),
             allows_local: AtomicBool::new(true),
@@ -86,7 +88,7 @@ impl Functions {
     /// nor remove. Does nothing if the name already has a function.
     pub(crate) fn add_reserved(&self, name: ProcessName, function: Function) {
         let mut functions = self.functions.lock();
-        if !self.permits.is_closed() {
+        if !self.is_closed() {
             functions.entry(name).or_insert((function, None));
         }
     }
@@ -111,7 +113,7 @@ impl Functions {
     }
 
     /// Runs a function in another task, which replies to the request. Fails if the function does
-    /// not exist, too many are running, or the node is shutting down.
+    /// not exist, the limit refuses the request, or the node is shutting down.
     pub(crate) fn run(
         &self,
         name: &ProcessName,
@@ -147,25 +149,63 @@ impl Functions {
         reply_to: ReplyTo,
         driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
-        // Take permits in proportion to the argument's size, and at least one, so that a single
-        // semaphore bounds both the number of running functions and their memory.
-        let share =
-            (payload.len() as u64).saturating_mul(self.max_permits).div_ceil(MAX_ARGUMENT_BYTES);
-        let need = u32::try_from(share.min(self.max_permits).max(1)).unwrap_or(u32::MAX);
-        let permits = if name.is_reserved() { &self.reserved_permits } else { &self.permits };
-        let permit = Arc::clone(permits).try_acquire_many_owned(need);
-        let permit = permit.map_err(|_| Failure::Overloaded)?;
+        let length = payload.len();
+        let origin = Origin::Request(reply_to);
+        let invocation = Invocation { name: name.clone(), function, kind, payload, origin };
+        let is_reserved = name.is_reserved();
+        if reply_to.request.is_cast() && !is_reserved {
+            return self.start_cast(invocation, reply_to, driver);
+        }
 
-        self.runners.run(Job {
-            name: name.clone(),
-            function,
-            kind,
-            payload,
-            reply_to,
-            driver: Arc::clone(driver),
-            permit,
-        });
+        let permit = self.limit_of(is_reserved).lock().admit_call(length);
+        let permit = permit.ok_or(Failure::Overloaded)?;
+        self.runners.run(Job { invocation, permit, driver: Arc::clone(driver) });
         Ok(())
+    }
+
+    fn start_cast(
+        &self,
+        invocation: Invocation,
+        reply_to: ReplyTo,
+        driver: &Arc<Driver>,
+    ) -> Result<(), Failure> {
+        let queued = || {
+            let origin = Origin::Queue(driver.trace_of(&reply_to));
+            Invocation { origin, ..invocation.clone() }
+        };
+        let admission = self.limit.lock().admit_cast(invocation.payload.len(), queued);
+        match admission {
+            CastAdmission::Run(permit) => {
+                self.runners.run(Job { invocation, permit, driver: Arc::clone(driver) });
+            }
+            CastAdmission::Queued => driver.reply_now(reply_to, Ok(Bytes::new())),
+            CastAdmission::Refused => {
+                let function = &invocation.name;
+                if self.refusals.lock().admit(function.as_str()) {
+                    let from = reply_to.node;
+                    caught(|| tracing::warn!(%from, %function, "{QUEUE_FULL}"));
+                }
+                return Err(Failure::Overloaded);
+            }
+        }
+        Ok(())
+    }
+
+    /// Releases the permit of a function that has ended, and starts the queued casts that now fit.
+    #[inline]
+    pub(super) fn on_ended(&self, is_reserved: bool, permit: FunctionPermit, driver: &Arc<Driver>) {
+        let mut limit = self.limit_of(is_reserved).lock();
+        limit.release(permit);
+        while let Some((invocation, permit)) = limit.next_cast() {
+            drop(limit);
+            self.runners.run(Job { invocation, permit, driver: Arc::clone(driver) });
+            limit = self.limit_of(is_reserved).lock();
+        }
+    }
+
+    #[inline]
+    const fn limit_of(&self, is_reserved: bool) -> &Mutex<FunctionLimit<Invocation>> {
+        if is_reserved { &self.reserved_limit } else { &self.limit }
     }
 
     /// Refuses further calls of peers, and those of this node unless `allows_local`.
@@ -174,24 +214,41 @@ impl Functions {
         self.allows_local.store(allows_local, Ordering::Release);
     }
 
+    /// Whether a function of the application runs or is queued.
     pub(crate) fn has_running(&self) -> bool {
-        (self.permits.available_permits() as u64) < self.max_permits
+        !self.limit.lock().is_idle()
+    }
+
+    pub(crate) fn queued_casts(&self) -> usize {
+        self.limit.lock().queued()
+    }
+
+    /// Drops the queued casts, and starts no more functions of the application.
+    pub(crate) fn drop_queued_casts(&self) {
+        let casts = self.limit.lock().close();
+        // Dropped after the lock is released, since this may run code of the application.
+        drop(casts);
     }
 
     /// Aborts all functions, and waits up to `grace` for them to finish.
     pub(crate) async fn end_tasks(&self, grace: Duration) {
+        self.drop_queued_casts();
         self.runners.end_tasks(grace).await;
     }
 
     /// Removes all functions, and drops what they hold.
     pub(crate) fn close(&self) {
-        self.permits.close();
-        self.reserved_permits.close();
+        self.drop_queued_casts();
+        drop(self.reserved_limit.lock().close());
         self.runners.close();
         let functions = std::mem::take(&mut *self.functions.lock());
         let factories = std::mem::take(&mut *self.factories.lock());
         // Dropped after the lock is released, since this may run code of the application.
         drop((functions, factories));
+    }
+
+    fn is_closed(&self) -> bool {
+        self.reserved_limit.lock().is_closed()
     }
 
     /// Adds `entry` under a name that is neither reserved nor taken, unless the node has stopped.
@@ -202,7 +259,7 @@ impl Functions {
         }
 
         let mut entries = to.lock();
-        if self.permits.is_closed() {
+        if self.is_closed() {
             return Err(NodeError::Stopped);
         }
         if entries.contains_key(&key) {

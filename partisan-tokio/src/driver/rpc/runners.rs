@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::driver::call::{ServerKind, Serving};
-use partisan_proto::types::{Failure, ReplyTo, Serial};
+use partisan_proto::driver::call::{FunctionPermit, ServerKind, Serving};
+use partisan_proto::interface::Server;
+use partisan_proto::types::{CallError, Failure, ReplyTo, Serial, TraceParent};
 use partisan_proto::{ExitReason, ProcessName};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::Span;
 
@@ -31,21 +32,35 @@ use crate::types::sync::Mutex;
 const MAX_IDLE: usize = 64;
 
 tokio::task_local! {
-    /// The request for which a function runs.
-    pub(crate) static REQUEST: ReplyTo;
+    /// The request for which a function runs. `None` for a cast that was queued.
+    pub(crate) static REQUEST: Option<ReplyTo>;
 }
 
-/// One call of a function.
+/// An invocation that may run.
 pub(crate) struct Job {
+    pub(crate) invocation: Invocation,
+    /// Counts the function as running until it has replied.
+    pub(crate) permit: FunctionPermit,
+    pub(crate) driver: Arc<Driver>,
+}
+
+/// One call or cast of a function.
+#[derive(Clone)]
+pub(crate) struct Invocation {
     pub(crate) name: ProcessName,
     pub(crate) function: Function,
     /// `None` for a function of the library, which gets no span and no metrics.
     pub(crate) kind: Option<KindId>,
     pub(crate) payload: Bytes,
-    pub(crate) reply_to: ReplyTo,
-    pub(crate) driver: Arc<Driver>,
-    /// Counts the function as running until it has replied.
-    pub(crate) permit: OwnedSemaphorePermit,
+    pub(crate) origin: Origin,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Origin {
+    /// A request that awaits its reply.
+    Request(ReplyTo),
+    /// A cast that got its reply when it was queued, with its trace context.
+    Queue(Option<TraceParent>),
 }
 
 /// The stack of idle workers, with the most recently used on top.
@@ -118,16 +133,30 @@ async fn run_jobs(mut job: Job, idle: Arc<Idle>) {
 
 impl Job {
     async fn run(self, sender: &Sender) {
-        let Self { name, function, kind, payload, reply_to, driver, permit } = self;
+        let Self { invocation, permit, driver } = self;
+        let is_reserved = invocation.name.is_reserved();
+        // Even the reply can run code of the application, whose panic must not leak the permit.
+        _ = catch_panic(pin!(invocation.run(sender, &driver))).await;
+        // This worker is not idle yet, so it cannot start a queued cast ahead of earlier ones.
+        driver.functions.on_ended(is_reserved, permit, &driver);
+    }
+}
+
+impl Invocation {
+    async fn run(self, sender: &Sender, driver: &Arc<Driver>) {
+        let Self { name, function, kind, payload, origin } = self;
         let serving = Serving::new(ServerKind::Function, false);
-        // Skip a request that is shed or no longer awaited.
-        let (is_wanted, trace) = driver.begins(reply_to, Serial::NODE, serving);
-        if !is_wanted {
-            return;
-        }
+        let (request, trace) = match origin {
+            Origin::Request(request) => match driver.begins(request, Serial::NODE, serving) {
+                (true, trace) => (Some(request), trace),
+                // Skip a request that is shed or no longer awaited.
+                (false, _) => return,
+            },
+            Origin::Queue(trace) => (None, trace),
+        };
 
         // Blocks of consecutive requests share one stripe of the call counters.
-        let stripe = reply_to.request.number / 64;
+        let stripe = request.map_or(0, |it| it.request.number / 64);
         let timing = kind.and_then(|kind| driver.handled.begin(kind, stripe, || driver.clock()));
         let mut span = Span::none();
         let running = catch_panic(async {
@@ -138,7 +167,7 @@ impl Job {
             }
             in_span(span.clone(), pin!(async move { function(payload).await })).await
         });
-        let result = REQUEST.scope(reply_to, running).await;
+        let result = REQUEST.scope(request, running).await;
 
         if let Some(timing) = timing {
             driver.handled.end(timing, driver.clock());
@@ -154,9 +183,14 @@ impl Job {
             caught(|| tracing::error!(function = %name, panic = text, "a function panicked"));
             Err(Failure::Exited(ExitReason::panicked(&text)))
         });
-        // This fails when the node has stopped.
-        let _ = driver.reply(sender, reply_to, result).await;
-        drop(permit);
+        match request {
+            // This fails when the node has stopped.
+            Some(request) => _ = driver.reply(sender, request, result).await,
+            None => {
+                let server = Server::Function(driver.me, name);
+                driver.on_cast_outcome(&server, &result.map_err(CallError::Failed));
+            }
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use super::{SECOND, bytes};
 use crate::config::CallConfig;
 use crate::interface::{Call, Servant, Server};
 use crate::types::{ExitReason, Incarnation, ProcessId, RequestId};
-use crate::wire::{ProcessAt, ProcessMessage, RequestHeader};
+use crate::wire::{ProcessAt, ProcessMessage, ReplyHeader, RequestHeader};
 
 const ME: NodeId = NodeId::from_u64(1);
 const INCARNATION: Incarnation = Incarnation(1);
@@ -25,6 +25,7 @@ struct Recorder {
     racing: Option<u64>,
     sent: Vec<(&'static str, u64)>,
     outcomes: Vec<(u64, Result<Bytes, CallError>)>,
+    late_refusals: Vec<NodeId>,
 }
 
 impl CallDriver for &mut Recorder {
@@ -52,6 +53,10 @@ impl CallDriver for &mut Recorder {
 
     fn complete(&mut self, caller: u64, _: ReplyTo, outcome: Result<Bytes, CallError>) {
         self.outcomes.push((caller, outcome));
+    }
+
+    fn on_late_refusal(&mut self, peer: NodeId) {
+        self.late_refusals.push(peer);
     }
 
     fn ends_with_process(caller: &u64) -> bool {
@@ -94,7 +99,15 @@ impl Recorder {
     fn new(limits: CallConfig) -> Self {
         let table = CallTable::new(limits);
         let now = Instant::ZERO;
-        Self { table, now, is_full: false, racing: None, sent: Vec::new(), outcomes: Vec::new() }
+        Self {
+            table,
+            now,
+            is_full: false,
+            racing: None,
+            sent: Vec::new(),
+            outcomes: Vec::new(),
+            late_refusals: Vec::new(),
+        }
     }
 
     fn call_peer(&mut self, number: u64) {
@@ -299,4 +312,27 @@ fn a_trace_context_is_stored_only_for_open_calls_with_a_local_server() {
 
     Calls(&mut driver).abandon(id(2));
     assert_eq!(driver.table.trace_of(&local), None);
+}
+
+#[test]
+fn the_refusal_of_a_cast_outlasts_its_timeout_on_both_nodes() {
+    let cast = RequestId::of_cast(CALLER, 1);
+    let mut driver = Recorder::new(CallConfig::default());
+    driver.table = CallTable::with_expiry(CallConfig::default());
+    driver.is_full = true;
+    for request in [cast, id(2)] {
+        let address = driver.receive(2, request.number);
+        Calls(&mut driver).reply(address, Err(Failure::Overloaded));
+        Calls(&mut driver).on_abandon(address.node, INCARNATION, request);
+    }
+    driver.is_full = false;
+    Calls(&mut driver).flush();
+    assert_eq!(driver.sent, [("reply", cast.number)]);
+
+    let refusal = Some(Failure::Overloaded);
+    for (request, failure) in [(cast, None), (cast, refusal.clone()), (id(2), refusal)] {
+        let header = ReplyHeader { birth: INCARNATION, request, failure };
+        Calls(&mut driver).on_reply(route(2), header, Bytes::new());
+    }
+    assert_eq!(driver.late_refusals, [route(2).peer]);
 }
