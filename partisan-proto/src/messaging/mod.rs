@@ -46,9 +46,10 @@
 //! | Place | Reason | Who is told |
 //! |---|---|---|
 //! | **Faults** | | |
-//! | A lane or a session that breaks, or a lane that stays down for a timer's message | Plain messages are not retransmitted. | The sender's monitors and links fire. |
+//! | A lane or a session that breaks, or a lane that stays down for a timer's message | Plain messages are not retransmitted. | The sender's monitors and links fire. An `rpc_cast` is logged, within its timeout. |
 //! | A cast or a timer's message for a peer that is down or unknown | Waiting for a dead node would block the sender for good. | `casts_lost`, and monitors fire at once |
 //! | The queue for a member, a lane or a session on demand that fails to open | The same | `casts_lost` or `OnDemandCounters::dropped`, `MessagesDropped`, and the destination's monitors and links |
+//! | An `rpc_cast` that is queued for a member or a lane, at its timeout | Its sender has set that limit. | `casts_lost` |
 //! | An acknowledged message that expires | Its receiver has not answered for `delivery.expire_after`. | The send, or its handle |
 //! | Whatever a graceful shutdown has not sent or handled at its deadline | The node must stop. | The shutdown's report and the log |
 //! | **No receiver** | | |

@@ -14,8 +14,8 @@ use partisan_proto::driver::built_in::{
 use partisan_proto::driver::call::SharedCallers;
 use partisan_proto::interface::{Call, Lane, ProcessAct, Server};
 use partisan_proto::processes::behaviour::supervisor::Place;
-use partisan_proto::types::{Failure, RequestId, write_whole};
-use partisan_proto::{ExitReason, NodeId, ProcessId, ProcessName};
+use partisan_proto::types::{CallError, Failure, RequestId, write_whole};
+use partisan_proto::{CommandError, ExitReason, NodeId, ProcessId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -188,8 +188,9 @@ impl Node {
         self.send_request(function(node, name)?, argument, options).await
     }
 
-    /// Calls a function and ignores its result (`rpc:cast/4`). The timeout limits only how long the
-    /// request waits for its lane to open or to have capacity. This method does not wait for that.
+    /// Calls a function and ignores its result (`rpc:cast/4`). This waits while the send queue of its
+    /// lane is full. If the lane is about to open, the request is queued for it. The timeout limits only
+    /// each of these waits.
     ///
     /// Casts take up to seven eighths of their node's
     /// [`running_functions`](crate::settings::DriverConfig::running_functions). It queues further
@@ -206,9 +207,10 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError`] if the name or the argument is invalid, or if this node has stopped.
+    /// [`CallError::NotSent`] if its lane is still full at the timeout.
     /// [`Failure::Overloaded`] if its lane sheds load, `calls.max_waiting_bytes` are already
     /// queued for it, or this node refuses a cast to its own function.
-    /// [`CallError::TooManyCalls`](crate::CallError::TooManyCalls) at `calls.max_asked`, toward which
+    /// [`CallError::TooManyCalls`] at `calls.max_asked`, toward which
     /// a cast counts until it is queued, has run or has timed out.
     pub async fn rpc_cast<T: Serialize + ?Sized>(
         &self,
@@ -222,6 +224,16 @@ impl Node {
         let server = function(node, name)?;
         let options = options.into();
         let (timeout, lane) = (options.timeout, options.lane());
+
+        // A cast that waited in the call table instead could expire after its sender has gone on.
+        let to = server.node();
+        let mut _turn = None;
+        if self.driver.full_lane_for_calls(to, lane).is_some() {
+            let capacity = Box::pin(self.driver.wait_for_call_capacity(to, lane));
+            let turn = tokio::time::timeout(timeout.unwrap_or(Duration::MAX), capacity).await;
+            _turn = Some(turn.map_err(|_| CallError::NotSent(CommandError::QueueFull(to)))?);
+        }
+
         let own = &self.driver.own;
         self.in_order().await;
         own.gone().map_or(Ok(()), Err)?;

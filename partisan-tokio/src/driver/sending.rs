@@ -10,10 +10,11 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use partisan_proto::driver::fast_path::{LanePicker, SendPath};
 use partisan_proto::driver::queues::Share;
-use partisan_proto::interface::Server;
+use partisan_proto::interface::{Lane, Server};
 use partisan_proto::types::{CallError, Failure, HandlerId};
 use partisan_proto::wire::{AppHeader, Destination, FRAME_PREFIX};
 use partisan_proto::{ChannelId, CommandError, Instant, NodeId};
+use tokio::sync::OwnedMutexGuard;
 
 use super::Driver;
 use super::connections::{Admit, Connection, EnqueueError, Outgoing, Payload, PeerLane};
@@ -195,6 +196,7 @@ impl Driver {
             Err(CallError::Failed(Failure::NotUnderstood)) => "its argument has another type",
             // The error itself is the application's data.
             Err(CallError::Failed(Failure::Thrown(_))) => "the function returned an error",
+            Err(CallError::NoConnection) => "its connection was lost, so it may not have run",
             // The function may have succeeded, or its own node has logged its panic.
             _ => return,
         };
@@ -203,6 +205,27 @@ impl Driver {
         if self.counters.failed_casts.lock().admit(&text) {
             caught(|| tracing::warn!(%to, "{text}"));
         }
+    }
+
+    /// The connection that a call on this lane would take, if its send queue is full.
+    pub(crate) fn full_lane_for_calls(&self, to: NodeId, lane: Lane) -> Option<Arc<Connection>> {
+        let published = self.published.load();
+        let connection = published.lane(to, lane.channel, lane.key, 0).ok()?;
+        connection.queue.is_full(Share::Calls).then(|| Arc::clone(connection))
+    }
+
+    /// Waits until a lane has capacity for a cast to a function. Keep the result until the cast is
+    /// queued, so that the next sender does not count on the same capacity.
+    pub(crate) async fn wait_for_call_capacity(
+        &self,
+        to: NodeId,
+        lane: Lane,
+    ) -> OwnedMutexGuard<()> {
+        let turn = self.line(Awaited::Calls(to, lane)).lock_owned().await;
+        if let Some(full) = self.full_lane_for_calls(to, lane) {
+            full.queue.wait_for_capacity(Share::Calls, 0).await;
+        }
+        turn
     }
 
     /// Since when the lane for this ordering key has been stalled: frames queued, but none written.
@@ -261,6 +284,8 @@ pub(crate) enum Awaited {
     Broadcast(HandlerId),
     /// Capacity for a relayed message in this share of the queue to this neighbor.
     Relay(NodeId, ChannelId, Share),
+    /// Capacity for a cast to a function on this lane.
+    Calls(NodeId, Lane),
     /// Capacity to dial one more session on demand for a cast.
     Dial,
 }

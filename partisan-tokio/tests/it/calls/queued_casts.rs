@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use partisan_tokio::calls::{Failure, RequestError};
 use partisan_tokio::settings::DriverConfig;
-use partisan_tokio::{CallError, CallOptions, Node, SimulatedNetwork};
+use partisan_tokio::testing::SimulatedNetwork;
+use partisan_tokio::{CallError, CallOptions, Node};
 
 use crate::support::{DEADLINE, driver, failed, in_network, pair_of, pass, settings, trapping};
 
@@ -152,7 +153,7 @@ async fn a_shutdown_runs_the_queued_casts_or_reports_them() {
 async fn processes_keep_running_while_a_shutdown_runs_the_queued_casts() {
     let (server, _client, _network) = nodes(1).await;
     let started = register_job(&server, JOB);
-    let mut process = server.attach(trapping()).await.unwrap();
+    let mut process = trapping(&server).await;
     cast_jobs(&server, &server, 100, 0).await;
 
     let at_exit_signal = async move {

@@ -211,9 +211,7 @@ async fn check(simulation: &Simulation, way: Way, receiver: Receiver, is_local: 
         pass(SECOND).await;
     }
     match receiver {
-        Receiver::BehindSlowLink => {
-            simulation.network().slow(sender.id(), host.id(), Some(100_000))
-        }
+        Receiver::BehindSlowLink => simulation.network().slow(sender.id(), host.id(), Some(50_000)),
         Receiver::Busy => drop(tokio::spawn({
             let server = host.server::<Store>(store);
             async move { server.call(&()).await }
@@ -282,6 +280,7 @@ sweeps! {
     #[ignore = "long tier"] all_messages_of_a_node_arrive: NodeSend,
     #[ignore = "long tier"] all_messages_of_a_process_arrive: ProcessSend,
     #[ignore = "long tier"] all_acknowledged_messages_arrive: Acknowledged,
+    #[ignore = "long tier"] all_casts_to_a_function_arrive: RpcCast,
     #[ignore = "long tier"] all_casts_of_an_actor_arrive: Actor,
     #[ignore = "long tier"] all_delayed_messages_arrive: Timers,
 }

@@ -177,7 +177,7 @@ fn requests_and_replies_that_wait_for_a_lane_are_bounded_in_bytes() {
 }
 
 #[test]
-fn a_cast_beyond_the_byte_limit_fails_and_every_accepted_cast_is_executed() {
+fn casts_wait_for_a_full_lane_instead_of_reaching_the_byte_limit() {
     sweep().run(async |simulation: Simulation| {
         let mut config = Config::default();
         config.calls.max_waiting_bytes = 20 * LONG.len();
@@ -191,7 +191,7 @@ fn a_cast_beyond_the_byte_limit_fails_and_every_accepted_cast_is_executed() {
         let casts = (0..300).map(|_| caller.rpc_cast(server.id(), "f", &text, options));
         let outcomes: Vec<_> = join_all(casts).await.into_iter().map(Outcome::from).collect();
         let sent = outcomes.iter().filter(|outcome| **outcome == Outcome::Answered).count();
-        assert!(outcomes.contains(&Outcome::Refused), "{sent}");
+        assert_eq!(sent, 300);
 
         pass(MINUTE).await;
         let served = server.counters().protocol.calls.served - served.protocol.calls.served;

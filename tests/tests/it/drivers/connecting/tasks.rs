@@ -151,7 +151,7 @@ fn a_shutdown_sends_the_casts_to_a_connecting_member() {
 }
 
 #[test]
-fn an_rpc_cast_is_counted_if_it_expires_unsent_but_not_if_its_function_is_slow() {
+fn an_rpc_cast_fails_if_its_lane_stays_full_but_not_if_its_function_is_slow() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = LocalCluster::builder(2).driver(simulation.driver()).start().await?;
         cluster.join_all(TIMEOUT).await?;
@@ -167,13 +167,16 @@ fn an_rpc_cast_is_counted_if_it_expires_unsent_but_not_if_its_function_is_slow()
         })?;
 
         simulation.network().slow(here.id(), there.id(), Some(1 << 20));
+        let text = "x".repeat(512 << 10);
+        let mut accepted = 0;
         for _ in 0..16 {
-            here.rpc_cast(there.id(), "slow", &"x".repeat(512 << 10), ms(100)).await?;
+            accepted +=
+                usize::from(here.rpc_cast(there.id(), "slow", &text, ms(100)).await.is_ok());
         }
         sleep_until(Instant::now() + 4 * TIMEOUT).await;
 
         assert!((1..16).contains(&runs.len()), "{}", runs.len());
-        assert_eq!(here.counters().casts_lost, 16 - runs.len() as u64);
+        assert_eq!((runs.len(), here.counters().casts_lost), (accepted, 0));
         Ok(())
     });
 }
