@@ -180,7 +180,7 @@ mod tests {
             assert!(self.connections.on_confirmation(from, &ProcessMessage::DownSeen { monitor }));
         }
 
-        fn is_in_doubt_after_reset(mut self) -> bool {
+        fn reset_leaves_doubt(mut self) -> bool {
             let mut cx = self.env.context();
             cx.receivers = Some(AssertUnwindSafe(&self.driver));
             self.connections.on_closed(&mut cx, LANE, CloseReason::Broken);
@@ -192,7 +192,7 @@ mod tests {
     fn a_lane_without_messages_needs_no_probe_and_loses_nothing() {
         let mut sender = Sender::new();
         assert!(!sender.probe());
-        assert!(!sender.is_in_doubt_after_reset());
+        assert!(!sender.reset_leaves_doubt());
     }
 
     #[test]
@@ -206,7 +206,7 @@ mod tests {
 
             assert!(steps < 1 || sender.probe());
             [id(2), id(1)].into_iter().take(steps.max(1) - 1).for_each(|it| sender.confirm(it));
-            assert_eq!(sender.is_in_doubt_after_reset(), steps < 3, "after {steps} steps");
+            assert_eq!(sender.reset_leaves_doubt(), steps < 3, "after {steps} steps");
         }
     }
 
@@ -224,7 +224,7 @@ mod tests {
                 assert!(sender.probe());
                 sender.confirm(id(1));
             }
-            assert_eq!(sender.is_in_doubt_after_reset(), !has_second_probe);
+            assert_eq!(sender.reset_leaves_doubt(), !has_second_probe);
         }
     }
 }

@@ -127,6 +127,16 @@ pub enum StopStep {
     Goodbye(Instant),
 }
 
+impl Phase {
+    fn handlers(now: Instant, timeout: Duration) -> Self {
+        Self::Handlers {
+            draining: Draining::new(timeout),
+            timeout,
+            queued_casts: Shrinking::new(now),
+        }
+    }
+}
+
 impl<const N: usize> Shrinking<N> {
     const fn new(now: Instant) -> Self {
         Self { lowest: [usize::MAX; N], since: now }
@@ -311,8 +321,7 @@ impl Stop {
             Phase::Closing => {
                 self.add_processes(view);
                 let timeout = self.schedule.grace().min(PROCESS_GRACE) / 2;
-                let queued_casts = Shrinking::new(now);
-                Phase::Handlers { draining: Draining::new(timeout), timeout, queued_casts }
+                Phase::handlers(now, timeout)
             }
 
             Phase::Handlers { .. } if !is_poll_due => return Advance::Wait,
