@@ -65,6 +65,12 @@ pub trait Receivers: Debug + Sync {
         0
     }
 
+    /// Whether a local mailbox admits a message whose sender cannot wait: see `Admission::admits_detached`.
+    #[doc(hidden)]
+    fn admits_detached(&self, _destination: &Destination) -> bool {
+        true
+    }
+
     /// Whether the driver has queued a [cast or a plain message](crate::driver::queues::is_unreported_message)
     /// on this lane through the fast path since the last call. The frames that the node sends next must not
     /// overtake those messages.

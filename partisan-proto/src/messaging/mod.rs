@@ -22,7 +22,7 @@
 //!
 //! - **The wait ends at a failed dial, or after `connections.handshake_timeout` (5 s).** What has
 //!   waited then fails as for a peer that is down, and so do later calls, until the session or the
-//!   lane opens. A `send` keeps waiting for the lane of a peer that is up.
+//!   lane opens. A member that restarts meanwhile is awaited anew. A `send` keeps waiting for the lane of a peer that is up.
 //! - **A call that is still waiting at its timeout fails with `NotSent`**, so it is safe to retry.
 //!   It fails with `Timeout` if it waited for a session on demand, or behind a message of its actor
 //!   that waits for the lane.
@@ -61,10 +61,10 @@
 //! | **Senders that cannot wait** | | |
 //! | An actor's output beyond 256 MiB | Its sends never block, and memory is bounded. | It exits with `SystemLimit`. |
 //! | The buffered output of an actor that is killed, also by a link | Its exit is announced at once, and no message may follow that. | Its monitors and links, and the log |
-//! | The output of a crashed actor, or a timer's message, beyond 128 MiB for one full receiver or 256 MiB for all | Memory is bounded. | `casts_lost`, and the log for an actor |
+//! | The output of a crashed actor, or a timer's message for a peer, beyond 32 MiB for one full receiver or 256 MiB for all peers | Memory is bounded. | `casts_lost`, and the log for an actor |
 //! | The broadcasts and relayed messages that a crashed actor still buffers after 1 s | They have no way past backpressure. | Its monitors and links, and the log |
 //! | An actor's message that is too large, or names an unknown channel | No retry could succeed. | The log |
-//! | A cast to a function, beyond the queue of its node | Functions may call back, so they never pause a lane. | The sender's `casts_lost` and log |
+//! | A cast to a function, beyond the queue of its node or at its shutdown | Functions may call back, so they never pause a lane. | The sender's `casts_lost` and log |
 //! | The queue of one of the library's servers, beyond 16 MiB for a peer | One slow peer must not stop a service. | The log. A subscriber gets `Missed` or `Gap`. |
 //! | **Chosen by the application** | | |
 //! | A subscriber with `WhenFull::Miss` or `Overflow::DropOldest`, a subscribed process, or a [receiver that is clearly slow](broadcast) | It must not delay the others. | It gets `Missed` or `Gap`. |
@@ -73,6 +73,11 @@
 //! | A [relay] that is full, or has no route | A relay cannot pause a sender that is not its neighbor. | `RelayFailed`, if the relay can report it |
 //! | A duplicate of an idempotency key | It has been delivered. | Nobody |
 //! | An [interposer](interposition), or an injected [partition](partitions) | They inject faults. | Nobody |
+//!
+//! What passes backpressure counts toward `driver.overflow_bytes` on the receiver's node. If eight nodes
+//! each send their 32 MiB to a receiver that stays stuck, that budget is used up. The node then stops
+//! reading their lanes until the receiver makes room, or those lanes break. A timer for a local
+//! receiver that is 32 MiB beyond its limit is postponed instead of dropped.
 
 pub mod broadcast;
 pub mod delivery;

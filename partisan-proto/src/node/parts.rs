@@ -557,6 +557,7 @@ impl Parts<'_> {
                 self.transport.manager.fire(cx, timer);
             }
             Timer::Broadcast(timer) => self.broadcast.on_timer(cx, timer),
+            Timer::Process(timer) if self.postpone_timer(cx, timer) => {}
             Timer::Process(timer) => {
                 if let Some(delayed) = self.optional.processes(cx).on_timer(cx, timer) {
                     self.send_late(cx, timer.owner, delayed);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use partisan_proto::driver::host::Sender;
+use partisan_proto::driver::mailbox::SharedFlow;
 use partisan_proto::driver::queues::Receivers;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{ConnectionId, Serial, Ticket};
@@ -82,6 +83,14 @@ pub(super) struct DriverView<'a> {
 impl Receivers for DriverView<'_> {
     fn accepts(&self, destination: &Destination) -> bool {
         self.driver.mailboxes.accepts(destination)
+    }
+
+    fn admits_detached(&self, destination: &Destination) -> bool {
+        self.driver.mailboxes.find(destination).is_none_or(|mailbox| {
+            mailbox.update(|admission, flow| {
+                admission.admits_local() || flow.with(|flow| admission.admits_detached(flow))
+            })
+        })
     }
 
     fn frames_sent(&self, lane: ConnectionId) -> u64 {

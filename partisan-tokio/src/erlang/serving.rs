@@ -3,6 +3,7 @@
 use std::future::pending;
 
 use partisan_proto::ExitReason;
+use partisan_proto::driver::host::SESSION_TAG;
 use partisan_proto::erlang::term::{Term, from_term};
 use partisan_proto::processes::behaviour::{Protocol, Term as Value};
 use partisan_proto::types::Failure;
@@ -107,7 +108,7 @@ impl Node {
     ) -> Result<(), NodeError> {
         let monitor = match server.process() {
             Some(process) => {
-                let monitor = server.node().monitor(process).await;
+                let monitor = server.node().monitor_tagged(process.into(), SESSION_TAG).await;
                 Some(monitor.map_err(|_| NodeError::Stopped)?)
             }
             None => None,

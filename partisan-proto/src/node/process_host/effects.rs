@@ -198,12 +198,7 @@ impl EffectDriver for Port<'_> {
     }
 
     fn send_detached(&mut self, send: &Send) -> Attempt {
-        let is_local = send.to == self.host.me.node;
-        let mailbox = self.host.admission(&send.destination).filter(|_| is_local);
-        match mailbox.is_none_or(|(admission, flow)| admission.admits_detached(flow)) {
-            true => self.host.queue_command(Command::Send(send.clone())),
-            false => Attempt::Blocked(Obstacle::Receiver),
-        }
+        self.host.queue_command(Command::Send(send.clone()))
     }
 
     fn send_to_itself(&mut self, send: Send) {

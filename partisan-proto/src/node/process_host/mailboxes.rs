@@ -76,10 +76,9 @@ enum Added {
 /// The receivers that currently exist. The node acknowledges only messages for them.
 #[derive(Debug)]
 struct LiveReceivers<'a> {
-    directory: &'a Directory<Key>,
+    mailboxes: &'a Mailboxes,
     has_inbox: bool,
     has_all_names: bool,
-    queued: Option<&'a OrderedSet<ReplyTo>>,
 }
 
 impl ProcessHost {
@@ -482,8 +481,7 @@ impl Mailboxes {
         let has_all_names = options.returns_unclaimed;
         let inbox = self.all.get_mut(Key::Inbox);
         let has_inbox = inbox.map_or(has_all_names, |inbox| inbox.admission.promise());
-        let queued = self.queued.as_ref();
-        LiveReceivers { directory: &self.directory, has_inbox, has_all_names, queued }
+        LiveReceivers { mailboxes: self, has_inbox, has_all_names }
     }
 
     #[inline]
@@ -653,11 +651,16 @@ impl Receivers for LiveReceivers<'_> {
         match destination {
             Destination::Inbox => self.has_inbox,
             Destination::Name(_) if self.has_all_names => true,
-            _ => self.directory.find(destination).is_some(),
+            _ => self.mailboxes.directory.find(destination).is_some(),
         }
     }
 
+    fn admits_detached(&self, destination: &Destination) -> bool {
+        let mailbox = self.mailboxes.find(destination).and_then(|key| self.mailboxes.get(key));
+        mailbox.is_none_or(|mailbox| mailbox.admission.admits_detached(&self.mailboxes.flow))
+    }
+
     fn is_queued(&self, request: &ReplyTo) -> bool {
-        self.queued.is_some_and(|queued| queued.contains(request))
+        self.mailboxes.queued.as_ref().is_some_and(|queued| queued.contains(request))
     }
 }

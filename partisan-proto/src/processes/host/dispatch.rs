@@ -33,8 +33,7 @@ pub trait EffectDriver {
     fn whereis(&self, name: &str) -> Option<Serial>;
     /// Tries to send a message.
     fn send(&mut self, send: &Send) -> Attempt;
-    /// Sends a message as a [`Sender::Detached`](super::Sender::Detached), unless it is for a local
-    /// mailbox that [does not admit it](crate::processes::mailbox::Admission::admits_detached).
+    /// Passes a message to the node, as a [`Sender::Detached`](super::Sender::Detached).
     fn send_detached(&mut self, send: &Send) -> Attempt;
     /// Puts a message from the process into its own mailbox, even beyond the limit.
     fn send_to_itself(&mut self, send: Send);

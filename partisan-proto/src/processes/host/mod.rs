@@ -80,6 +80,7 @@ pub use sender::Sender;
 pub use signal_index::SignalIndex;
 
 pub use crate::interface::declaration::is_service;
+pub use crate::processes::process::SESSION_TAG;
 #[doc(hidden)]
 pub use crate::processes::process::host_status::HostStatus;
 pub use crate::processes::process::stopping::{

@@ -25,7 +25,7 @@ pub enum Sender {
     /// [`Node::on_send_abandoned`](crate::Node::on_send_abandoned).
     WaitingProcess(Serial),
     /// Nobody who could wait: a timer, or an actor that has crashed. The message passes backpressure, up
-    /// to 128 MiB for one receiver and 256 MiB for all. Beyond that it gets `QueueFull`.
+    /// to 32 MiB for one receiver and 256 MiB for all remote ones. Beyond that it gets `QueueFull`.
     Detached,
 }
 

@@ -1,7 +1,7 @@
 //! The capacity of one mailbox, and how long a connection waits for a full one.
 
 use super::flow::Backpressure;
-use super::{Arrival, ENTRY_BYTES, Sender, SharedFlow};
+use super::{Arrival, ENTRY_BYTES, FlowControl, Sender, SharedFlow};
 use crate::processes::envelope;
 use crate::types::{Duration, Instant};
 
@@ -21,8 +21,9 @@ pub const INBOX_GRACE: Duration = Duration::from_secs(60);
 /// How many system requests a mailbox accepts each time it is full.
 const SYSTEM_RESERVE: u8 = 8;
 
-/// How many bytes one receiver gets beyond its backpressure from senders that cannot wait.
-pub(crate) const MAX_DETACHED_BYTES: usize = 128 << 20;
+/// How many bytes one receiver gets beyond its backpressure from one node's senders that cannot wait. It
+/// is small beside the overflow budget, which the receiver's node shares among all its peers.
+pub(crate) const MAX_DETACHED_BYTES: usize = 32 << 20;
 
 /// An amount of messages. Calls count as messages; signals do not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -159,12 +160,12 @@ impl Admission {
         self.has_room() || matches!(self.state, State::Abandoned | State::Closed)
     }
 
-    /// Whether the driver may add a message of a crashed actor, which cannot wait. That may exceed the
-    /// limits, within the overflow budget of the node.
+    /// Whether a local message of a timer or of a crashed actor may be added. That may exceed the limits,
+    /// but leaves half of the node's overflow budget to the messages that peers have in flight.
     #[doc(hidden)]
-    pub fn admits_detached(&self, flow: &mut impl SharedFlow) -> bool {
-        self.admits_local()
-            || (self.overflow() < MAX_DETACHED_BYTES && flow.with(|flow| flow.has_budget()))
+    #[must_use]
+    pub fn admits_detached(&self, flow: &FlowControl) -> bool {
+        self.admits_local() || (self.overflow() < MAX_DETACHED_BYTES && flow.has_half_of_budget())
     }
 
     /// Whether the driver may add this request. A full mailbox still accepts a few system requests,

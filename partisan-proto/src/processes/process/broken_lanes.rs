@@ -18,7 +18,8 @@ use crate::wire::Destination;
 
 /// The tag of the monitors that the library sets inside application processes, such as a supervisor's monitor of
 /// a remote child. They guard only calls, and rely on both nodes seeing a loss, so no broken lane fires them.
-pub(crate) const SESSION_TAG: u64 = 0xFF73_6D01_9DC4_E7B1;
+#[doc(hidden)]
+pub const SESSION_TAG: u64 = 0xFF73_6D01_9DC4_E7B1;
 
 impl Processes {
     /// Handles [`Change::MessagesInDoubt`](crate::interface::Change::MessagesInDoubt).

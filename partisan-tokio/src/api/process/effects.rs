@@ -92,11 +92,6 @@ impl EffectDriver for Performer<'_> {
     }
 
     fn send_detached(&mut self, send: &interface::Send) -> Attempt {
-        let node = self.node();
-        let mailbox = node.driver.mailboxes.find(&send.destination).filter(|_| send.to == node.id);
-        if mailbox.is_some_and(|it| !it.update(|admission, flow| admission.admits_detached(flow))) {
-            return Attempt::Blocked(Obstacle::Receiver);
-        }
         let Some(event_loop) = &mut self.event_loop else { unreachable!("see `perform_in`") };
         event_loop.send_from(Sender::Detached, send.clone()).into()
     }

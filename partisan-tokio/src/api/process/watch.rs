@@ -125,14 +125,22 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn monitor(&self, target: impl Into<Target>) -> Result<Monitor, NodeError> {
-        let target = target.into();
+        let tag = 0;
+        self.monitor_tagged(target.into(), tag).await
+    }
+
+    pub(crate) async fn monitor_tagged(
+        &self,
+        target: Target,
+        tag: u64,
+    ) -> Result<Monitor, NodeError> {
         self.wait_for_signal_capacity(target.node(), Lane::default()).await;
         let room = self.driver.operations.room(0).await;
         let number = self.driver.own.number();
         let receiver = self.driver.own.expect_here(number)?;
         let watched = target.clone();
         let lane = Lane::default();
-        let act = ProcessAct::Monitor { number, target: watched, lane, tag: 0, alias: None };
+        let act = ProcessAct::Monitor { number, target: watched, lane, tag, alias: None };
         // Create the guard first, so that every later return path removes the monitor.
         let monitor = Monitor { node: self.clone(), target, number, receiver, down: None };
         room.act(self.order.sender(), Serial::NODE, act)?;

@@ -19,7 +19,7 @@ fn at(node: NodeId, text: &str) -> Target {
 /// A crash is reported even while the actor's output is blocked by a receiver that does not read.
 /// All of that output arrives before the receiver's own `Down` signal.
 pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
-    const COUNT: usize = 1_000;
+    const COUNT: usize = 500;
     let is_known = Arc::new(AtomicBool::new(false));
     let server = Scripted::on_input(move |cx, _| {
         let payload = Bytes::from(vec![0; 64 << 10]);
@@ -73,7 +73,7 @@ pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         (1, "slow", far),
     ];
     let ready = "message nothing";
-    let end = "Some(1000) before down, 1000 in all";
+    let end = "Some(500) before down, 500 in all";
     Case { processes, expected: vec![ready, ready, "down panicked: a bug", end, end], stops: None }
 }
 

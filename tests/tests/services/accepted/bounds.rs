@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout};
 use crate::support::{MINUTE, Outcome, SECOND, cluster, pass};
 
 const CASTS: u32 = 3_000;
+static MEBIBYTE: Bytes = Bytes::from_static(&[0; 1 << 20]);
 
 #[derive(Debug)]
 struct Tally(u32);
@@ -96,9 +97,8 @@ fn an_actor_resumes_a_server_that_its_own_casts_wait_for() {
 #[test]
 #[ignore = "long tier"]
 fn a_crash_loop_fills_a_stuck_receiver_only_to_a_bound_that_its_progress_renews() {
-    static MEBIBYTE: Bytes = Bytes::from_static(&[0; 1 << 20]);
     let crash = |cx: &mut ActorContext<'_>, receiver: ProcessId| {
-        (0..50).for_each(|_| cx.send(&receiver.into(), MEBIBYTE.clone()));
+        (0..20).for_each(|_| cx.send(&receiver.into(), MEBIBYTE.clone()));
         cx.end(ExitReason::from_text("a bug"));
     };
 
@@ -109,7 +109,7 @@ fn a_crash_loop_fills_a_stuck_receiver_only_to_a_bound_that_its_progress_renews(
             let options = SpawnOptions::default().mailbox(1, 1 << 20);
             let mut receiver = cluster.node(host).attach(options).await?;
 
-            for (crashes, expected) in [(4, 128..150), (2, 100..101)] {
+            for (crashes, expected) in [(4, 32..48), (1, 20..21)] {
                 let lost_before = node.counters().casts_lost;
                 for _ in 0..crashes {
                     let began = Instant::now();
@@ -124,9 +124,63 @@ fn a_crash_loop_fills_a_stuck_receiver_only_to_a_bound_that_its_progress_renews(
                     count += 1;
                 }
                 assert!(expected.contains(&count), "{count}");
-                assert_eq!(node.counters().casts_lost - lost_before, 50 * crashes - count);
+                assert_eq!(node.counters().casts_lost - lost_before, 20 * crashes - count);
             }
             Ok(())
         });
     }
+}
+
+#[test]
+fn timers_wait_for_a_local_server_that_is_far_beyond_its_mailbox() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let cluster = cluster(&simulation, 1).await?;
+        let server = suspended(cluster.node(0)).await?;
+        let set_timers = |cx: &mut ActorContext<'_>, server| {
+            (0..300).for_each(|_| _ = cx.send_after(SECOND, server, MEBIBYTE.clone()));
+        };
+        cluster.node(0).spawn_actor(Once(set_timers, server.process().unwrap())).await?;
+        pass(10 * SECOND).await;
+        let held = server.status().await?.statistics.held;
+        assert!((32..100).contains(&held), "{held}");
+
+        server.resume().await?;
+        pass(10 * SECOND).await;
+        assert_eq!(server.status().await?.statistics.infos, 300);
+        Ok(())
+    });
+}
+
+/// Casts to a server, and then panics in the same handler.
+#[derive(Debug)]
+struct Faulty(ServerRef<Tally>);
+
+impl Protocol for Faulty {
+    type Call = ();
+    type Reply = ();
+    type Cast = ();
+}
+
+impl AsyncServer for Faulty {
+    async fn handle_call(&mut self, (): (), cx: &AsyncContext) {
+        (0..CASTS).for_each(|_| cx.cast(&self.0, &()).unwrap());
+        panic!("a bug");
+    }
+}
+
+#[test]
+fn a_handler_that_panics_does_not_take_back_its_casts() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let cluster = cluster(&simulation, 2).await?;
+        for host in [0, 1] {
+            let server = suspended(cluster.node(host)).await?;
+            let faulty = cluster.node(0).start_async_server(Faulty(server.reference().clone()));
+            assert!(faulty.await?.call(&()).await.is_err());
+
+            server.resume().await?;
+            pass(SECOND).await;
+            assert_eq!(server.call(&()).await?, CASTS);
+        }
+        Ok(())
+    });
 }

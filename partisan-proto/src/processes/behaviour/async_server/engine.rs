@@ -106,6 +106,7 @@ impl<S: AsyncServer> AsyncEngine<S> {
                 Poll::Ready((server, Ok(reply))) => Poll::Ready((server, reply)),
                 Poll::Ready((server, Err(panic))) => {
                     // The handler's panic stays the exit reason, because it has caused any other.
+                    caught(|| shared.perform(cx));
                     caught(|| drop(server));
                     resume_unwind(panic)
                 }
