@@ -268,7 +268,8 @@ pub enum Notification {
         reason: ReachError,
     },
     /// This node dropped queued messages, because their session on demand failed to open, or casts
-    /// and actors' messages to a member that did not connect.
+    /// and actors' messages to a member that did not connect, or a timer's message for a peer whose
+    /// lane is down or whose receiver is stuck.
     MessagesDropped {
         /// The target of the messages.
         node: NodeId,

@@ -61,7 +61,7 @@
 //! | **Senders that cannot wait** | | |
 //! | An actor's output beyond 256 MiB | Its sends never block, and memory is bounded. | It exits with `SystemLimit`. |
 //! | The buffered output of an actor that is killed, also by a link | Its exit is announced at once, and no message may follow that. | Its monitors and links, and the log |
-//! | The output of a crashed actor, or a timer's message for a peer, beyond 32 MiB for one full receiver or 256 MiB for all peers | Memory is bounded. | `casts_lost`, and the log for an actor |
+//! | The output of a crashed actor, or a timer's message, beyond 32 MiB for one full receiver or 256 MiB for all peers | Memory is bounded. | `casts_lost`, and the log for an actor |
 //! | The broadcasts and relayed messages that a crashed actor still buffers after 1 s | They have no way past backpressure. | Its monitors and links, and the log |
 //! | An actor's message that is too large, or names an unknown channel | No retry could succeed. | The log |
 //! | A cast to a function, beyond the queue of its node or at its shutdown | Functions may call back, so they never pause a lane. | The sender's `casts_lost` and log |
@@ -74,10 +74,10 @@
 //! | A duplicate of an idempotency key | It has been delivered. | Nobody |
 //! | An [interposer](interposition), or an injected [partition](partitions) | They inject faults. | Nobody |
 //!
-//! What passes backpressure counts toward `driver.overflow_bytes` on the receiver's node. If eight nodes
-//! each send their 32 MiB to a receiver that stays stuck, that budget is used up. The node then stops
-//! reading their lanes until the receiver makes room, or those lanes break. A timer for a local
-//! receiver that is 32 MiB beyond its limit is postponed instead of dropped.
+//! What passes backpressure counts toward `driver.overflow_bytes` on the receiver's node. Eight such
+//! amounts of 32 MiB for receivers that stay stuck use up that budget. So can local timers that are due
+//! at the same instant, because all of those are delivered. The node then stops reading a lane at a
+//! message for a full mailbox, until that has room or the lane breaks.
 
 pub mod broadcast;
 pub mod delivery;

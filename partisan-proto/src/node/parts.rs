@@ -557,7 +557,6 @@ impl Parts<'_> {
                 self.transport.manager.fire(cx, timer);
             }
             Timer::Broadcast(timer) => self.broadcast.on_timer(cx, timer),
-            Timer::Process(timer) if self.postpone_timer(cx, timer) => {}
             Timer::Process(timer) => {
                 if let Some(delayed) = self.optional.processes(cx).on_timer(cx, timer) {
                     self.send_late(cx, timer.owner, delayed);
@@ -660,18 +659,18 @@ impl Parts<'_> {
             return;
         }
 
-        let Err(error) = self.send_detached(cx, send) else { return };
-        let parts = self.optional.get_or_create(cx);
-        parts.waiting.count_lost_casts(1);
-        // The session goes on, so nothing else would fire the destination's monitors and links.
-        if let CommandError::LaneDown(_) | CommandError::QueueFull(_) = error {
-            let destination = Destination::of(&target);
-            parts.processes.fail_channel(
-                cx,
-                &mut self.transport,
-                (to, channel),
-                Some(&destination),
-            );
+        match self.send_detached(cx, send) {
+            Ok(_) => {}
+            // The session goes on, so nothing else would fire the destination's monitors and links.
+            Err(CommandError::LaneDown(_) | CommandError::QueueFull(_))
+                if to != cx.me.instance.node =>
+            {
+                self.on_casts_lost(cx, to, 1);
+                let destination = Destination::of(&target);
+                let processes = self.optional.processes(cx);
+                processes.fail_channel(cx, &mut self.transport, (to, channel), Some(&destination));
+            }
+            Err(_) => self.optional.get_or_create(cx).waiting.count_lost_casts(1),
         }
     }
 }

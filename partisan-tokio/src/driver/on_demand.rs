@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use partisan_proto::driver::host::Sender;
-use partisan_proto::driver::mailbox::SharedFlow;
 use partisan_proto::driver::queues::Receivers;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{ConnectionId, Serial, Ticket};
@@ -86,11 +85,8 @@ impl Receivers for DriverView<'_> {
     }
 
     fn admits_detached(&self, destination: &Destination) -> bool {
-        self.driver.mailboxes.find(destination).is_none_or(|mailbox| {
-            mailbox.update(|admission, flow| {
-                admission.admits_local() || flow.with(|flow| admission.admits_detached(flow))
-            })
-        })
+        let mailbox = self.driver.mailboxes.find(destination);
+        mailbox.is_none_or(|mailbox| mailbox.update(|admission, _| admission.admits_detached()))
     }
 
     fn frames_sent(&self, lane: ConnectionId) -> u64 {

@@ -180,7 +180,12 @@ impl Parts<'_> {
         }
     }
 
-    pub(super) fn on_casts_lost(&mut self, cx: &mut Context<'_>, node: NodeId, count: u64) {
+    pub(in crate::node) fn on_casts_lost(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        count: u64,
+    ) {
         self.optional.get_or_create(cx).waiting.count_lost_casts(count);
         cx.notify(Notification::MessagesDropped { node, count });
     }

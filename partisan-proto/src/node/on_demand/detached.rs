@@ -5,28 +5,21 @@
 //! when the backpressure ends.
 
 use core::hash::{Hash, Hasher};
-use core::mem;
 
 use super::{ENTRY_BYTES, Entry, Parts};
 use crate::connections::Need;
-use crate::interface::{Answer, Context, Lane, Send, Share, Timer};
+use crate::interface::{Answer, Context, Lane, Send, Share};
 use crate::processes::host::{OUTPUT_BYTES_MAX, Sender};
 use crate::processes::mailbox::MAX_DETACHED_BYTES;
 use crate::types::ordered::OrderedMap;
-use crate::types::{CommandError, Duration, Instant, NodeId, TimerId};
+use crate::types::{CommandError, NodeId};
 use crate::wire::{Destination, ReceiverId};
-
-/// How long a timer waits if its local receiver is beyond its overdraft.
-const TIMER_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The overdraft of each remote receiver.
 #[derive(Debug, Default)]
 pub(super) struct Overdrafts {
     all: OrderedMap<(NodeId, ReceiverId), Overdraft>,
     bytes: usize,
-    /// When timers last fired for local receivers, and their bytes. The driver's mailboxes do not show
-    /// these until the node's step is over.
-    local_timers: (Instant, usize),
 }
 
 #[derive(Debug)]
@@ -78,9 +71,12 @@ impl Parts<'_> {
         send: Send,
     ) -> Result<Answer, CommandError> {
         let to = send.to;
-        if to == cx.me.instance.node && !admits_locally(cx, &send.destination) {
+        if to == cx.me.instance.node
+            && cx.receivers.as_ref().is_some_and(|it| !it.admits_detached(&send.destination))
+        {
             return Err(CommandError::QueueFull(to));
         }
+
         let error = match self.send_from(cx, Sender::Detached, send.clone()) {
             Err(error @ (CommandError::QueueFull(_) | CommandError::LaneDown(_))) => error,
             result => return result,
@@ -101,26 +97,6 @@ impl Parts<'_> {
         Ok(Answer::Done)
     }
 
-    /// Postpones a due timer whose local receiver admits no more. Returns whether it has. Its message then
-    /// still counts toward `processes.max_timers`.
-    pub(in crate::node) fn postpone_timer(&mut self, cx: &mut Context<'_>, timer: TimerId) -> bool {
-        let parts = self.optional.get_or_create(cx);
-        let Some((destination, bytes)) = parts.processes.local_delayed_message(cx, timer) else {
-            return false;
-        };
-
-        let (fired_at, fired_bytes) = &mut parts.waiting.overdrafts.local_timers;
-        if mem::replace(fired_at, cx.now) != cx.now {
-            *fired_bytes = 0;
-        }
-        if *fired_bytes < MAX_DETACHED_BYTES && admits_locally(cx, &destination) {
-            *fired_bytes += bytes;
-            return false;
-        }
-        cx.set_timer(Timer::Process(timer), TIMER_RETRY_INTERVAL);
-        true
-    }
-
     /// Clears the overdrafts at a node whose backpressure has ended.
     pub(in crate::node) fn clear_overdrafts(&mut self, cx: &Context<'_>, node: NodeId) {
         let Some(waiting) = self.optional.get_mut().map(|parts| &mut parts.waiting) else { return };
@@ -137,8 +113,4 @@ impl Parts<'_> {
                 || cx.routes.lane(node, lane.channel, lane.key, 0, load).is_ok_and(is_full)
         });
     }
-}
-
-fn admits_locally(cx: &Context<'_>, destination: &Destination) -> bool {
-    cx.receivers.as_ref().is_none_or(|driver| driver.admits_detached(destination))
 }

@@ -657,7 +657,7 @@ impl Receivers for LiveReceivers<'_> {
 
     fn admits_detached(&self, destination: &Destination) -> bool {
         let mailbox = self.mailboxes.find(destination).and_then(|key| self.mailboxes.get(key));
-        mailbox.is_none_or(|mailbox| mailbox.admission.admits_detached(&self.mailboxes.flow))
+        mailbox.is_none_or(|mailbox| mailbox.admission.admits_detached())
     }
 
     fn is_queued(&self, request: &ReplyTo) -> bool {

@@ -1,7 +1,7 @@
 //! The capacity of one mailbox, and how long a connection waits for a full one.
 
 use super::flow::Backpressure;
-use super::{Arrival, ENTRY_BYTES, FlowControl, Sender, SharedFlow};
+use super::{Arrival, ENTRY_BYTES, Sender, SharedFlow};
 use crate::processes::envelope;
 use crate::types::{Duration, Instant};
 
@@ -160,12 +160,11 @@ impl Admission {
         self.has_room() || matches!(self.state, State::Abandoned | State::Closed)
     }
 
-    /// Whether a local message of a timer or of a crashed actor may be added. That may exceed the limits,
-    /// but leaves half of the node's overflow budget to the messages that peers have in flight.
+    /// Whether a local message of a timer or of a crashed actor may be added. That may exceed the limits.
     #[doc(hidden)]
     #[must_use]
-    pub fn admits_detached(&self, flow: &FlowControl) -> bool {
-        self.admits_local() || (self.overflow() < MAX_DETACHED_BYTES && flow.has_half_of_budget())
+    pub const fn admits_detached(&self) -> bool {
+        self.overflow() < MAX_DETACHED_BYTES
     }
 
     /// Whether the driver may add this request. A full mailbox still accepts a few system requests,

@@ -63,10 +63,6 @@ impl FlowControl {
         self.overflow < self.max_overflow
     }
 
-    pub(super) const fn has_half_of_budget(&self) -> bool {
-        self.overflow < self.max_overflow / 2
-    }
-
     /// The next [`Event::ReceiverFull`] or [`Event::ReceiverReady`]. The driver gives all of them
     /// to the node, in this order.
     pub fn next_event(&mut self) -> Option<Event> {

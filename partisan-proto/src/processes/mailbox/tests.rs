@@ -56,13 +56,11 @@ fn what_a_server_has_buffered_fills_its_mailbox_and_renews_the_reserve_for_syste
 }
 
 #[test]
-fn a_crashed_actor_exceeds_a_mailbox_only_within_its_bound_and_the_budget_of_the_node() {
-    for (budget, bytes) in [(OVERFLOW_BYTES, MAX_DETACHED_BYTES), (10_000, 5_000)] {
-        let flow = &mut FlowControl::new(budget);
-        let mut mailbox = filled(Admission::new(TWO), flow);
-        assert!(mailbox.admits_detached(flow) && mailbox.add(TWO.bytes + bytes, flow));
-        assert!(!mailbox.admits_detached(flow));
-    }
+fn a_sender_that_cannot_wait_exceeds_a_mailbox_only_within_a_bound() {
+    let flow = &mut FlowControl::new(0);
+    let mut mailbox = filled(Admission::new(TWO), flow);
+    assert!(mailbox.admits_detached() && mailbox.add(TWO.bytes + MAX_DETACHED_BYTES, flow));
+    assert!(!mailbox.admits_detached());
 }
 
 #[test]

@@ -57,9 +57,7 @@ use crate::types::{
     ChannelId, CommandError, ConnectionId, Duration, ExitReason, HandlerId, Incarnation, Instance,
     Instant, MonitorId, NodeId, ProcessId, ProcessName, Serial, Target, TimerId,
 };
-use crate::wire::{
-    ControlMessage, Destination, ProcessAt, ProcessMessage, ServerAt, StableHasher, TargetAt,
-};
+use crate::wire::{ControlMessage, ProcessAt, ProcessMessage, ServerAt, StableHasher, TargetAt};
 
 /// The processes of a node, with their names, monitors, links, subscriptions and timers.
 #[derive(Debug)]
@@ -524,19 +522,6 @@ impl Processes {
             return None;
         }
         Some(DelayedMessage { target, payload })
-    }
-
-    /// The destination and the length of an application's timer that sends to another local mailbox.
-    pub(crate) fn local_delayed_message(
-        &self,
-        cx: &Context<'_>,
-        timer: TimerId,
-    ) -> Option<(Destination, usize)> {
-        let DelayedMessage { target, payload } = self.timers.get(timer)?;
-        let owner = self.id(cx, timer.owner);
-        let is_for_other = target.node() == owner.node && *target != Target::Process(owner);
-        (is_for_other && !self.is_of_library(timer.owner))
-            .then(|| (Destination::of(target), payload.len()))
     }
 
     /// Cancels a timer. Returns how long it had left (`cancel_timer/1`).

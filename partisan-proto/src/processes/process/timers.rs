@@ -46,10 +46,6 @@ impl ProcessTimers {
         true
     }
 
-    pub(super) fn get(&self, timer: TimerId) -> Option<&DelayedMessage> {
-        self.waiting.get(&timer).map(|(delayed, _)| delayed)
-    }
-
     /// Removes the message of a timer that is due.
     pub(super) fn take(&mut self, timer: TimerId) -> Option<DelayedMessage> {
         let (delayed, is_counted) = self.waiting.remove(&timer)?;

@@ -1,4 +1,7 @@
 //! Records the lanes that closed after they had carried a message, which may fire monitors and links.
+//!
+//! This allows more than the node does: it ignores the probes that confirm messages, and the exemption of the
+//! library's monitors. The tests named `broken_lanes` check those rules.
 
 use partisan_proto::driver::queues::is_unreported_message;
 use partisan_proto::types::ConnectionId;

@@ -11,7 +11,7 @@ use partisan_tokio::behaviour::{ServerHandle, ServerRef, StartOptions};
 use partisan_tokio::process::SpawnOptions;
 use tokio::time::{Instant, timeout};
 
-use crate::support::{MINUTE, Outcome, SECOND, cluster, pass};
+use crate::support::{MINUTE, Outcome, SECOND, cluster, ms, pass};
 
 const CASTS: u32 = 3_000;
 static MEBIBYTE: Bytes = Bytes::from_static(&[0; 1 << 20]);
@@ -132,21 +132,22 @@ fn a_crash_loop_fills_a_stuck_receiver_only_to_a_bound_that_its_progress_renews(
 }
 
 #[test]
-fn timers_wait_for_a_local_server_that_is_far_beyond_its_mailbox() {
+fn timers_fill_a_suspended_server_only_to_a_bound_and_the_rest_is_counted() {
     Sweep::new(0..1).once().run(async |simulation| -> Outcome {
         let cluster = cluster(&simulation, 1).await?;
         let server = suspended(cluster.node(0)).await?;
         let set_timers = |cx: &mut ActorContext<'_>, server| {
-            (0..300).for_each(|_| _ = cx.send_after(SECOND, server, MEBIBYTE.clone()));
+            (0..300).for_each(|n| _ = cx.send_after(ms(10 * n), server, MEBIBYTE.clone()));
         };
         cluster.node(0).spawn_actor(Once(set_timers, server.process().unwrap())).await?;
         pass(10 * SECOND).await;
         let held = server.status().await?.statistics.held;
-        assert!((32..100).contains(&held), "{held}");
+        assert!((48..52).contains(&held), "{held}");
 
         server.resume().await?;
         pass(10 * SECOND).await;
-        assert_eq!(server.status().await?.statistics.infos, 300);
+        assert_eq!(server.status().await?.statistics.infos, held);
+        assert_eq!(cluster.node(0).counters().casts_lost, 300 - held);
         Ok(())
     });
 }
