@@ -85,6 +85,8 @@ struct Ledger {
     messages: BTreeMap<(Serial, Serial), (u32, u32)>,
     /// The calls that have no reply yet.
     calls: BTreeSet<(Serial, u64)>,
+    /// The processes that have crashed. Their last messages pass backpressure.
+    crashed: BTreeSet<Serial>,
 }
 
 /// Replies to requests, and checks its other inputs against the ledger.
@@ -278,6 +280,9 @@ impl Driver {
                     assert!(!self.ready.contains(&process), "a process is ready twice");
                     self.ready.push(process);
                 }
+                Some(HostEvent::Ended { process, reason }) if !reason.is_orderly() => {
+                    self.receiver.ledger().crashed.insert(process.serial);
+                }
                 Some(HostEvent::Stopped) => self.is_stopped = true,
                 Some(_) => {}
                 None => return,
@@ -305,10 +310,12 @@ impl Driver {
         for process in &self.spawned {
             let waiting = self.host.waiting(&Destination::of(&(*process).into()));
             assert_eq!(waiting.is_some(), self.node.process(process.serial).is_some());
-            let own =
-                self.receiver.ledger().messages.get(&(process.serial, process.serial)).copied();
-            let (sent, arrived) = own.unwrap_or_default();
-            let max = MAX_MESSAGES + (sent - arrived) as usize;
+            let ledger = self.receiver.ledger();
+            let unbounded = ledger.messages.iter().filter(|((from, to), _)| {
+                *to == process.serial && (from == to || ledger.crashed.contains(from))
+            });
+            let excess: u32 = unbounded.map(|(_, (sent, arrived))| sent - arrived).sum();
+            let max = MAX_MESSAGES + excess as usize;
             assert!(waiting.is_none_or(|load| load.messages <= max), "a mailbox overflows");
         }
         for name in (0..4).map(name_of) {
