@@ -146,6 +146,14 @@ impl ProcessHost {
         }
     }
 
+    /// Begins to keep the set of queued requests, which only a shutdown reads.
+    pub(super) fn track_queued_requests(&mut self) {
+        if self.mailboxes.queued.is_none() {
+            let callers = self.processes.values_mut().map(|it| &mut it.runner.callers);
+            self.mailboxes.queued = Some(callers.flat_map(|it| it.track_queued()).collect());
+        }
+    }
+
     /// Updates the set of queued requests, if there is one, with those that a process has dequeued.
     pub(super) fn on_requests_taken(&mut self, process: Serial) {
         if let Some(queued) = &mut self.mailboxes.queued

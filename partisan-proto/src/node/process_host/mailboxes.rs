@@ -36,7 +36,7 @@ pub(super) struct Mailboxes {
     pub(super) woken_offerers: VecDeque<(Serial, Serial)>,
     /// Until this time, senders wait for a full inbox that the application has not opened yet.
     pub(super) grace_until: Option<Instant>,
-    /// The open requests that no process has dequeued. `None` without `refuse_queued_at_shutdown`.
+    /// The open requests that no process has dequeued. `None` until a shutdown needs them.
     pub(super) queued: Option<OrderedSet<ReplyTo>>,
 }
 
@@ -311,7 +311,7 @@ impl Mailboxes {
             woken: VecDeque::new(),
             woken_offerers: VecDeque::new(),
             grace_until: has_inbox.then(|| now + INBOX_GRACE),
-            queued: node.config().calls.refuse_queued_at_shutdown.then(OrderedSet::new),
+            queued: None,
         }
     }
 

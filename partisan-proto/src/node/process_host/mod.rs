@@ -302,6 +302,7 @@ impl ProcessHost {
         self.pass_trace(node, &event);
         if self.status.is_stopping() {
             node.on_processes_stopping();
+            self.track_queued_requests();
         }
         if self.is_goodbye(&event) {
             node.stop_serving(now, out);

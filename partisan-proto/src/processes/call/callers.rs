@@ -136,6 +136,14 @@ impl Callers {
         is_admitted
     }
 
+    /// Returns the requests that the actor has not begun, and begins the record of [`Callers::collect_taken`].
+    pub(crate) fn track_queued(&mut self) -> Vec<ReplyTo> {
+        let Source::Copied(copied) = &mut self.source else { return Vec::new() };
+        copied.taken = Some(Vec::new());
+        let queued = copied.waits.iter().filter(|(_, (wait, _))| wait.is_untouched());
+        queued.map(|(request, _)| *request).collect()
+    }
+
     /// Returns the requests that the actor has dequeued since the last call. The first call begins
     /// that record.
     pub(crate) fn collect_taken(&mut self) -> Vec<ReplyTo> {

@@ -253,8 +253,7 @@ impl<C> CallTable<C> {
         let Some(call) = self.open.get(request).filter(|_| self.refuses_queued) else {
             return false;
         };
-        let is_queued_here = matches!(self.queues, Queues::Here(_))
-            && matches!(call.wait.stage, Stage::Queued | Stage::Counted);
+        let is_queued_here = matches!(self.queues, Queues::Here(_)) && call.wait.is_untouched();
         let is_refused = (is_queued_here || is_queued_in_host) && !call.wait.keeps_error;
         self.refused.extend(is_refused.then_some(*request));
         is_refused

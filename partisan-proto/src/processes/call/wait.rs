@@ -75,6 +75,11 @@ impl Wait {
         }
     }
 
+    /// Whether the request is still queued and has had no effect, so that a shutdown may refuse it.
+    pub(super) const fn is_untouched(&self) -> bool {
+        matches!(self.stage, Stage::Queued | Stage::Counted) && !self.keeps_error
+    }
+
     #[inline]
     pub(super) fn age(&self, now: Instant) -> Duration {
         self.since.map_or(Duration::ZERO, |since| now.since(since))
