@@ -207,20 +207,35 @@ impl Simulation {
         // `pausable` is called inside the task, because the network assigns addresses to machines
         // in the order in which it first sees them.
         let network = self.0.network.clone();
-        let running = tokio::spawn(async move { network.pausable(node, running).await });
+        let failed = self.0.machines.failed.clone();
+        let reporter = PanicReporter { name: name.clone(), failed: failed.clone() };
+        let running = tokio::spawn(async move {
+            let _reporter = reporter;
+            network.pausable(node, running).await
+        });
         machine.running = Some(running.abort_handle());
 
-        // An error or a panic of the program fails the run.
-        let failed = self.0.machines.failed.clone();
+        // An error of the program fails the run.
         tokio::spawn(async move {
-            let failure = match running.await {
-                Ok(Err(error)) => (FailureKind::Error, format!("{name} ended: {error}")),
-                Err(error) if error.is_panic() => (FailureKind::Panic, name.to_string()),
-                // The program succeeded, or a crash or a kill aborted it.
-                _ => return,
-            };
-            // Sending fails only if the run has already finished.
-            let _ = failed.send(failure);
+            if let Ok(Err(error)) = running.await {
+                // Sending fails only if the run has already finished.
+                _ = failed.send((FailureKind::Error, format!("{name} ended: {error}")));
+            }
         });
+    }
+}
+
+/// Fails the run if a program panics. It does so during the unwinding, because the run ends before
+/// another task could.
+struct PanicReporter {
+    name: NodeName,
+    failed: mpsc::UnboundedSender<(FailureKind, String)>,
+}
+
+impl Drop for PanicReporter {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            _ = self.failed.send((FailureKind::Panic, self.name.to_string()));
+        }
     }
 }

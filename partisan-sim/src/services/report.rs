@@ -92,8 +92,8 @@ pub struct Failure {
 pub enum FailureKind {
     /// The test or a program returned an error.
     Error,
-    /// The test or a program panicked. With
-    /// [`Sweep::fail_on_panics`](super::Sweep::fail_on_panics), a panic in any task counts.
+    /// The test or a program panicked, or a handler or task did without
+    /// [`Sweep::allow_panics`](super::Sweep::allow_panics).
     Panic,
     /// The test did not finish before its deadline.
     Deadline,

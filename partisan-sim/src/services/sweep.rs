@@ -56,9 +56,9 @@ const DIFFERENCE: &str = "two runs with this seed differ: some code takes time, 
 /// service gets time, randomness or an ordering from outside the simulation, and the sweep shows
 /// the first message that differs. Any other failure, in any run and for any seed, takes priority.
 ///
-/// As in production, a panic in a handler or a task terminates only that process, so the test may
-/// still pass. The sweep then [fails](Sweep::fail_on_panics), or by default prints a warning with
-/// the number of panics, and the seed and text of the first.
+/// A panic in a handler or a task fails the run, unless you [allow it](Sweep::allow_panics), or
+/// the task may have [outlived its machine](Sweep::fail_on_panics). For those, the sweep prints a
+/// warning with the number of panics, and the seed and text of the first.
 ///
 /// If the test [injects faults](Simulation::trouble) and passes, the sweep prints how many faults
 /// of each requested class were injected. If virtual time stands still for 10 s of real time, it
@@ -84,9 +84,17 @@ pub struct Sweep {
     lines: usize,
     filter: Filter,
     has_library: bool,
-    fails_on_panics: bool,
+    fatal_panics: FatalPanics,
     scales_faults: bool,
     max_shrink_runs: u64,
+}
+
+/// Which panics of handlers and tasks fail a run.
+#[derive(Clone, Copy, Debug)]
+enum FatalPanics {
+    None,
+    ExceptLeftovers,
+    All,
 }
 
 /// The failure of one seed, before it is shrunk and explained.
@@ -149,7 +157,7 @@ impl Sweep {
             lines: 20,
             filter: Filter::new(),
             has_library: false,
-            fails_on_panics: false,
+            fatal_panics: FatalPanics::ExceptLeftovers,
             scales_faults: false,
             max_shrink_runs: u64::MAX,
         }
@@ -163,11 +171,24 @@ impl Sweep {
         self
     }
 
-    /// Fails a run with [`FailureKind::Panic`] as soon as any handler or task panics. Use it unless
-    /// your servers panic on purpose.
+    /// Lets a run go on after a handler or a task panics, as in production. Use it if your servers
+    /// crash on purpose. A panic of the test or of a machine's program still fails the run.
+    #[must_use]
+    pub const fn allow_panics(mut self) -> Self {
+        self.fatal_panics = FatalPanics::None;
+        self
+    }
+
+    /// Fails a run at every panic, even in a task that may have outlived its machine.
+    ///
+    /// A task from `tokio::spawn` [survives a crash](Simulation::crash), and may then panic on errors
+    /// that it would never see in production. Tokio does not tell which machine has spawned a task. So
+    /// by default, once any machine has gone down, a panic in a task from `tokio::spawn` or a `JoinSet`
+    /// only causes a warning. Wrap a task in `SimulatedNetwork::pausable` to name its machine: its
+    /// panics then count until that machine goes down.
     #[must_use]
     pub const fn fail_on_panics(mut self) -> Self {
-        self.fails_on_panics = true;
+        self.fatal_panics = FatalPanics::All;
         self
     }
 
@@ -496,16 +517,8 @@ impl Runner<'_, '_> {
 
     /// Runs the test once, drops the runtime, and turns the outcome and any panics into a verdict.
     fn run_on(&self, runtime: Runtime, seed: u64, mode: Mode) -> Run {
-        let (failure_tx, failed) = mpsc::unbounded_channel();
-        let task_panicked = || (FailureKind::Panic, String::from("a handler or task"));
-        // Stop the run at the panic, so that the report's last events are those that led to it.
-        let panic_tx = self.sweep.fails_on_panics.then(|| failure_tx.clone());
-        let on_panic = move || {
-            if let Some(panic_tx) = &panic_tx {
-                _ = panic_tx.send(task_panicked());
-            }
-        };
-
+        let (failure_tx, mut failed) = mpsc::unbounded_channel();
+        let panic_tx = failure_tx.clone();
         let faults = Faults::new(mode.only, self.sweep.scales_faults);
         let simulation = runtime.block_on(async { Simulation::new(seed, faults, failure_tx) });
         let has_library = self.sweep.has_library || self.sweep.filter.asks_for_library();
@@ -514,9 +527,23 @@ impl Runner<'_, '_> {
             simulation.0.recorder.begin(simulation.network(), scope);
         }
 
+        let fatal_panics = self.sweep.fatal_panics;
+        let may_be_leftover = simulation.network().leftover_check();
+        let on_panic = move || {
+            let is_fatal = match fatal_panics {
+                FatalPanics::None => false,
+                FatalPanics::ExceptLeftovers => !may_be_leftover(),
+                FatalPanics::All => true,
+            };
+            // Stop the run at the panic, so that the report's last events are those that led to it.
+            if is_fatal {
+                _ = panic_tx.send((FailureKind::Panic, "a handler or task".into()));
+            }
+        };
+
         let runtime_id = Some(runtime.handle().id());
         let ((outcome, at, recording), mut panics) = panics::listen(runtime_id, on_panic, || {
-            let run = Box::pin(self.outcome(simulation.clone(), failed));
+            let run = Box::pin(self.outcome(simulation.clone(), &mut failed));
             let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run)));
             let recording = simulation.0.recorder.end();
             let at = runtime.block_on(async { simulation.elapsed() });
@@ -528,8 +555,7 @@ impl Runner<'_, '_> {
         });
 
         // The test may have finished before the panic notification was received.
-        let has_fatal_panic = self.sweep.fails_on_panics && !panics.is_empty();
-        let outcome = outcome.or_else(|| has_fatal_panic.then(task_panicked));
+        let outcome = outcome.or_else(|| last_panic(&mut failed));
         let verdict = outcome.map(|(kind, mut explanation)| {
             // The last panic is the one that has failed the run.
             if kind == FailureKind::Panic {
@@ -549,11 +575,15 @@ impl Runner<'_, '_> {
     async fn outcome(
         &self,
         simulation: Simulation,
-        mut failed: mpsc::UnboundedReceiver<(FailureKind, String)>,
+        failed: &mut mpsc::UnboundedReceiver<(FailureKind, String)>,
     ) -> Option<(FailureKind, String)> {
         tokio::select! {
             biased;
-            Some(failure) = failed.recv() => Some(failure),
+            Some(failure) = failed.recv() => match failure {
+                // A program's panic is reported twice: by the hook, and then with its machine's name.
+                (FailureKind::Panic, _) => last_panic(failed).or(Some(failure)),
+                _ => Some(failure),
+            },
             outcome = timeout(self.sweep.deadline, (self.test)(simulation)) => match outcome {
                 Ok(Ok(())) => None,
                 Ok(Err(error)) => Some((FailureKind::Error, error)),
@@ -561,4 +591,12 @@ impl Runner<'_, '_> {
             },
         }
     }
+}
+
+/// The last panic among the queued failures.
+fn last_panic(
+    failed: &mut mpsc::UnboundedReceiver<(FailureKind, String)>,
+) -> Option<(FailureKind, String)> {
+    let queued = std::iter::from_fn(|| failed.try_recv().ok());
+    queued.filter(|(kind, _)| *kind == FailureKind::Panic).last()
 }

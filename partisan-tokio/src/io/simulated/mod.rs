@@ -18,6 +18,7 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -95,6 +96,8 @@ struct State {
     /// The fingerprint after each instant at which something was sent.
     history: Vec<(Duration, u64)>,
     starts: u64,
+    /// Whether any machine was killed or has crashed.
+    has_killed: Arc<AtomicBool>,
     hosts: Vec<SimulatedHost>,
     addresses: Addresses,
     last_port: u16,
@@ -190,6 +193,7 @@ impl SimulatedNetwork {
             traffic: DefaultHasher::new(),
             history: Vec::new(),
             starts: 0,
+            has_killed: Arc::default(),
             hosts: Vec::new(),
             addresses: Addresses::default(),
             last_port: FIRST_PORT,
@@ -345,7 +349,9 @@ impl SimulatedNetwork {
         let mut state = self.0.lock();
         let address = state.address(node);
         state.listeners.retain(|at, _| at.ip() != address);
+        state.has_killed.store(true, Ordering::Relaxed);
         let host = state.host(node);
+        host.pauses.lock().kills += 1;
         host.disk.invalidate_handles();
         let programs = std::mem::take(&mut host.programs);
         let name = host.name.clone();

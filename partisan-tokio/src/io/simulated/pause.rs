@@ -1,7 +1,9 @@
-//! Tasks that do not run while their simulated machine is paused.
+//! The tasks of a simulated machine, which do not run while it is paused.
 
+use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use partisan_proto::NodeId;
@@ -9,6 +11,11 @@ use partisan_proto::types::Serial;
 
 use super::{Disturbance, SimulatedNetwork};
 use crate::types::sync::Mutex;
+
+thread_local! {
+    /// While a task of a machine is polled: whether the machine was killed after that task began.
+    static IS_LEFTOVER: Cell<Option<bool>> = const { Cell::new(None) };
+}
 
 /// What a task runs. This decides which pauses apply to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +41,8 @@ pub(super) struct Pauses {
     pub(super) waiting: Vec<Waker>,
     /// The task that is being polled.
     pub(super) running: Option<TaskKind>,
+    /// How often the machine was killed or has crashed.
+    pub(super) kills: u64,
 }
 
 impl Pauses {
@@ -51,6 +60,8 @@ impl Pauses {
 pub(crate) struct Pausable<F> {
     pauses: Arc<Mutex<Pauses>>,
     kind: TaskKind,
+    /// [`Pauses::kills`] when the task began.
+    kills: u64,
     task: Pin<Box<F>>,
 }
 
@@ -62,6 +73,7 @@ impl<F: Future> Future for Pausable<F> {
         if !pauses.applies_to(self.kind) {
             // Record which task is running, so that observers can attribute its messages.
             let outer = pauses.running.replace(self.kind);
+            let _restore = RestoreLeftover(IS_LEFTOVER.replace(Some(pauses.kills > self.kills)));
             drop(pauses);
             let polled = self.task.as_mut().poll(cx);
             self.pauses.lock().running = outer;
@@ -69,6 +81,15 @@ impl<F: Future> Future for Pausable<F> {
         }
         pauses.waiting.push(cx.waker().clone());
         Poll::Pending
+    }
+}
+
+/// Restores [`IS_LEFTOVER`] after a poll, even one that panics.
+struct RestoreLeftover(Option<bool>);
+
+impl Drop for RestoreLeftover {
+    fn drop(&mut self) {
+        IS_LEFTOVER.set(self.0);
     }
 }
 
@@ -110,6 +131,19 @@ impl SimulatedNetwork {
         self.with_pauses(node, TaskKind::Application, task)
     }
 
+    /// Returns a function that says whether its caller may be a task that has outlived its machine.
+    /// It takes no lock, so a panic hook can call it.
+    ///
+    /// Tokio does not tell who has spawned a task. So after the first kill, each task may be one, unless
+    /// it belongs to a node or is [pausable](Self::pausable).
+    #[doc(hidden)]
+    pub fn leftover_check(&self) -> impl Fn() -> bool + Send + Sync + use<> {
+        let has_killed = Arc::clone(&self.0.lock().has_killed);
+        let is_suspect =
+            move || has_killed.load(Ordering::Relaxed) && tokio::task::try_id().is_some();
+        move || IS_LEFTOVER.get().unwrap_or_else(&is_suspect)
+    }
+
     /// Makes a task subject to the pauses of a node's machine.
     pub(in crate::io) fn with_pauses<F>(
         &self,
@@ -118,7 +152,8 @@ impl SimulatedNetwork {
         task: F,
     ) -> Pausable<F> {
         let pauses = Arc::clone(&self.0.lock().host(node).pauses);
-        Pausable { pauses, kind, task: Box::pin(task) }
+        let kills = pauses.lock().kills;
+        Pausable { pauses, kind, kills, task: Box::pin(task) }
     }
 
     /// Changes a machine's pauses, and wakes its waiting tasks in random order to recheck them.

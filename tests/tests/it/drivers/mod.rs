@@ -230,7 +230,11 @@ fn on_endpoints(overlay: Overlay, make: MakeCase) {
 
 fn in_the_service_simulator(overlay: Overlay, make: MakeCase) {
     let seeds = tier::seeds(0..if overlay == Overlay::Mesh { 3 } else { 1 });
-    Sweep::new(seeds).once().run(|simulation| on_tokio(overlay, make, simulation.driver()));
+    // Some cases crash their actors, and every case lists the exits that it expects.
+    Sweep::new(seeds)
+        .once()
+        .allow_panics()
+        .run(|simulation| on_tokio(overlay, make, simulation.driver()));
 }
 
 /// Runs a case in several clusters at once, since it spends its time waiting.

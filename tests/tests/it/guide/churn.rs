@@ -55,7 +55,11 @@ struct Test {
 fn the_chat_goes_on_under_hyparview_while_a_twentieth_is_replaced_each_minute() {
     let size = std::env::var("PARTISAN_CHAT_NODES").map(|it| it.parse().expect("a number"));
     let size = size.unwrap_or_else(|_| tier::pick(8, 12));
-    Sweep::new(0..1).deadline(60 * MINUTE).once().run(|simulation| churn(simulation, size));
+    Sweep::new(0..1)
+        .deadline(60 * MINUTE)
+        .once()
+        .allow_panics()
+        .run(|simulation| churn(simulation, size));
 }
 
 async fn churn(simulation: Simulation, size: usize) -> Result<()> {

@@ -27,7 +27,7 @@ async fn a_room_publishes_its_lines_and_saves_its_visits() -> Result<()> {
 
 #[test]
 fn nothing_panics_without_faults() {
-    Sweep::new(0..1).fail_on_panics().run(async |simulation| -> Result<()> {
+    Sweep::new(0..1).run(async |simulation| -> Result<()> {
         let settings = Settings::new(NodeName::new("ada@one")?).driver(simulation.driver());
         let options = ServiceOptions::from(settings).toml("leases.single_node = true");
         let service = Service::start(options).await?;

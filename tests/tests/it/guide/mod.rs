@@ -13,7 +13,7 @@ use partisan_sim::tier;
 
 #[test]
 fn all_users_see_the_same_chat() {
-    Sweep::new(0..tier::pick(1, 8)).once().run(faults::all_users_see_the_same_chat);
+    Sweep::new(0..tier::pick(1, 8)).once().allow_panics().run(faults::all_users_see_the_same_chat);
 }
 
 #[test]

@@ -15,8 +15,8 @@ async fn ignores_its_errors(simulation: Simulation) -> Result<()> {
 }
 
 #[test]
-fn a_strict_sweep_fails_at_the_first_panic_and_names_the_method() {
-    let failure = Sweep::new(0..1).fail_on_panics().first_failure(ignores_its_errors).unwrap();
+fn a_sweep_fails_at_the_first_panic_and_names_the_method() {
+    let failure = Sweep::new(0..1).first_failure(ignores_its_errors).unwrap();
     assert_eq!(failure.kind, FailureKind::Panic);
     assert!(failure.explanation.contains("a label is empty"), "{failure}");
     let report = failure.to_string();
@@ -27,11 +27,11 @@ fn a_strict_sweep_fails_at_the_first_panic_and_names_the_method() {
 }
 
 #[test]
-fn a_strict_sweep_fails_at_a_panic_of_blocking_work() {
+fn a_sweep_fails_at_a_panic_of_blocking_work() {
     type Spawn = fn(fn()) -> tokio::task::JoinHandle<()>;
     let ways: [Spawn; 2] = [partisan_tokio::behaviour::spawn_blocking, tokio::task::spawn_blocking];
     for spawn in ways {
-        let failure = Sweep::new(0..1).fail_on_panics().first_failure(async |_| -> Result<()> {
+        let failure = Sweep::new(0..1).first_failure(async |_| -> Result<()> {
             _ = spawn(|| panic!("the disk is full")).await;
             Ok(())
         });
@@ -43,7 +43,9 @@ fn a_strict_sweep_fails_at_a_panic_of_blocking_work() {
 fn a_sweep_that_passes_warns_of_panics_even_when_output_is_captured() {
     const IS_CHILD: &str = "IS_THE_SWEEP";
     if std::env::var_os(IS_CHILD).is_some() {
-        return assert!(Sweep::new(4..6).first_failure(ignores_its_errors).is_none());
+        return assert!(
+            Sweep::new(4..6).allow_panics().first_failure(ignores_its_errors).is_none()
+        );
     }
 
     let mut command = Command::new(std::env::current_exe().unwrap());

@@ -116,7 +116,10 @@ async fn no_broadcast_is_lost_when_nodes_die() {
 #[test]
 #[ignore = "long tier"]
 fn the_chat_of_the_guide_passes_its_test() {
-    Sweep::new(0..tier::pick(1, 4)).once().run(guide::faults::all_users_see_the_same_chat);
+    Sweep::new(0..tier::pick(1, 4))
+        .once()
+        .allow_panics()
+        .run(guide::faults::all_users_see_the_same_chat);
 }
 
 #[test]

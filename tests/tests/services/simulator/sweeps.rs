@@ -67,7 +67,7 @@ fn a_panic_and_a_missed_deadline_are_failures() {
         Ok::<_, String>(())
     };
 
-    let found = Sweep::new(0..8).first_failure(panics).unwrap();
+    let found = Sweep::new(0..8).allow_panics().first_failure(panics).unwrap();
     assert_eq!((found.seed, found.kind, found.at), (3, FailureKind::Panic, MINUTE));
     assert!(found.explanation.contains("a large seed"), "{found}");
     assert!(found.explanation.contains("a task"), "{found}");
