@@ -470,10 +470,13 @@ impl Endpoint {
         self.readiness.check_ready(&self.node, now)
     }
 
-    /// What needs attention although the node is ready: see [`Readiness::concerns`].
+    /// What needs attention although the node is ready: see [`Readiness::concerns`] and
+    /// [`Node::failed_supervisor`].
     #[must_use]
     pub fn concerns(&self) -> Vec<alloc::string::String> {
-        self.readiness.concerns(&self.node)
+        let mut concerns = self.readiness.concerns(&self.node);
+        concerns.extend(self.node.failed_supervisor().map(alloc::string::ToString::to_string));
+        concerns
     }
 
     /// Rotates the shared secret, as [`Node::change_secrets`] describes. The `previous` secret is also accepted. With

@@ -6,6 +6,7 @@ mod keyed;
 mod leases;
 mod limited_link;
 mod requests;
+mod supervisors;
 mod traces;
 
 use alloc::boxed::Box;

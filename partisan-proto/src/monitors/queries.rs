@@ -57,6 +57,11 @@ impl Monitors {
         self.watchers.len()
     }
 
+    /// The monitors on one local process, each with the node that has set it.
+    pub(crate) fn watchers_on(&self, process: Serial) -> impl Iterator<Item = (NodeId, MonitorId)> {
+        self.watchers.on(process)
+    }
+
     /// Counts the monitors on one local process.
     pub(crate) fn count_watchers_of(&self, process: Serial) -> usize {
         self.watchers.on(process).count()

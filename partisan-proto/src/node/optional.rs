@@ -17,6 +17,7 @@ use crate::messaging::delivery::Deliveries;
 use crate::messaging::relay::Relay;
 use crate::messaging::relay::known::SKIPPED;
 use crate::processes::Processes;
+use crate::processes::behaviour::supervisor::FailedSupervisor;
 use crate::processes::host::PROCESS_GRACE;
 use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessName, Seed, Serial};
 
@@ -132,6 +133,13 @@ impl Optional {
 }
 
 impl Node {
+    /// A supervisor that has given up while the application was not watching it: the oldest, if
+    /// there are several. A driver reports the node as unhealthy from then on.
+    #[must_use]
+    pub fn failed_supervisor(&self) -> Option<&FailedSupervisor> {
+        self.optional.get()?.processes.failed_supervisor.as_ref()
+    }
+
     /// Whether a process of the application holds a lease.
     pub(crate) fn is_holder(&self, process: Serial) -> bool {
         self.optional.get().is_some_and(|parts| parts.processes.is_holder(process))

@@ -8,9 +8,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use partisan_proto::processes::behaviour::supervisor::FailedSupervisor;
+
 use super::Driver;
 use crate::types::panics::{Panic, catch, caught, panic_text};
 use crate::types::sync::Mutex;
+use crate::types::watch;
 
 /// Why a node has ended, if nobody had asked for that.
 #[derive(Debug, Default)]
@@ -18,6 +21,8 @@ pub(crate) struct Death {
     /// Set by the caller, because the event loop may panic before it reads the request.
     is_stop_requested: AtomicBool,
     panic: Mutex<Option<Panic>>,
+    /// A copy of the core's, for the health check and for a `Service`, which may stop because of it.
+    pub(crate) failed_supervisor: watch::Sender<Option<FailedSupervisor>>,
 }
 
 impl Death {

@@ -404,6 +404,12 @@ impl Driver {
         Serial(self.serials.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
+    /// The last result of [`Driver::serial`].
+    #[cfg(feature = "service")]
+    pub(crate) fn last_serial(&self) -> Serial {
+        Serial(self.serials.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn new_process(
         &self,
         serial: Serial,

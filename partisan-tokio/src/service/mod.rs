@@ -26,6 +26,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use partisan_proto::CommandError;
+use partisan_proto::processes::behaviour::supervisor::FailedSupervisor;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinHandle;
 
@@ -219,7 +220,8 @@ impl Service {
     ///
     /// # Panics
     /// If [a panic has ended the node](crate::manual::operations#panics), this resumes that panic
-    /// once the node has stopped, so that the program does not exit with 0.
+    /// once the node has stopped, so that the program does not exit with 0. It also panics after it
+    /// has stopped for a [supervisor that gave up](crate::manual::processes#outages).
     pub async fn run(self) {
         let stopping = self.stopping();
         let work = async {
@@ -239,6 +241,10 @@ impl Service {
     /// If [a panic has ended the node](crate::manual::operations#panics), this resumes that panic
     /// once the node has stopped and `work` has had its `stop_grace`. An error of `work` is returned
     /// instead. A panic after a stop was requested is only logged.
+    ///
+    /// If a supervisor that was started before this call [gives up](crate::manual::processes#outages),
+    /// and the application has no link to it and no monitor on it, the service shuts down gracefully.
+    /// This method then panics, unless `work` has returned an error.
     pub async fn run_with<E>(
         mut self,
         work: impl IntoFuture<Output = Result<(), E>>,
@@ -248,14 +254,21 @@ impl Service {
         self.starting = None;
         self.node().finish_startup();
         self.spawn_status_reports();
+        let mut failed_supervisor = None;
         let outcome = tokio::select! {
             biased;
+            never = stop_with_supervisor(&self.host, &mut failed_supervisor) => match never {},
             // The shutdown has stopped waiting for the work, which is dropped here.
             () = self.work.is_finished.cancelled() => Ok(()),
             outcome = work => outcome,
         };
         self.finish().await;
-        outcome.inspect(|()| self.resume_panic())
+        outcome?;
+        self.resume_panic();
+        match failed_supervisor {
+            Some(failed) => panic!("{failed}"),
+            None => Ok(()),
+        }
     }
 
     fn finish(&mut self) -> Boxed<'_, ()> {
@@ -353,6 +366,27 @@ impl Drop for Service {
     fn drop(&mut self) {
         self.stop();
     }
+}
+
+/// Begins the shutdown when a supervisor fails that exists already, and stores it in `cause`.
+fn stop_with_supervisor<'a>(
+    host: &'a Host,
+    cause: &'a mut Option<FailedSupervisor>,
+) -> Boxed<'a, Infallible> {
+    let last_serial = host.node.driver.last_serial();
+    let mut failures = host.node.driver.death.failed_supervisor.subscribe();
+    let is_vital = move |failed: &Option<FailedSupervisor>| {
+        failed.as_ref().is_some_and(|it| it.process.serial <= last_serial)
+    };
+    Boxed::new(async move {
+        let failed = failures.wait_for(is_vital).await.ok().and_then(|failed| failed.clone());
+        // A stop that was requested earlier is no failure.
+        if !host.stop.is_cancelled() {
+            *cause = failed;
+            host.stop.cancel();
+        }
+        std::future::pending().await
+    })
 }
 
 /// Starts the lease server, the components and the watchdog, and then the joins. The joins come

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use partisan_proto::driver::readiness::NotReady;
 use partisan_proto::interface::{LeaseStatus, advice_for_write};
+use partisan_proto::processes::behaviour::supervisor::FailedSupervisor;
 use thiserror::Error;
 
 use super::sample::Sample;
@@ -60,6 +61,10 @@ pub enum HealthError {
     /// The CA of the node's certificate has been removed from `tls.authority`.
     #[error("{UNCOVERED}")]
     CertificateUncovered,
+    /// A supervisor has given up, and no process or monitor of the application was watching it.
+    /// This lasts until the node restarts.
+    #[error(transparent)]
+    SupervisorFailed(FailedSupervisor),
 }
 
 impl HealthError {
@@ -82,8 +87,9 @@ pub struct ReadyGuard {
 
 /// # Health
 impl Node {
-    /// Checks that the node is healthy: it responds, can store its membership, is not alone, and
-    /// its [leases](Node::leases) work. A node is alone if it has no connections although it has
+    /// Checks that the node is healthy: it responds, can store its membership, is not alone,
+    /// has no [failed supervisor](HealthError::SupervisorFailed), and its [leases](Node::leases) work.
+    /// A node is alone if it has no connections although it has
     /// joined a cluster, is joining or discovering one, or has one in its stored membership.
     ///
     /// Use this for alerting. Do not restart a node because this fails, since a restart does not
@@ -131,6 +137,9 @@ impl Node {
 impl Sample {
     pub(crate) fn health(&self) -> Result<(), HealthError> {
         let status = self.status()?;
+        if let Some(failed) = &self.failed_supervisor {
+            return Err(HealthError::SupervisorFailed(failed.clone()));
+        }
         if self.certificate.as_ref().is_some_and(|it| !it.is_covered) {
             return Err(HealthError::CertificateUncovered);
         }

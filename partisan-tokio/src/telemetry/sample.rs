@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use partisan_proto::processes::behaviour::supervisor::FailedSupervisor;
 use partisan_proto::processes::overview::{Mailboxes, Total};
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ChannelId, ChannelName, Config, NodeId};
@@ -42,6 +43,7 @@ pub(crate) struct Sample {
     pub(crate) status: Option<Status>,
     pub(crate) stopped: bool,
     pub(crate) is_stopping: bool,
+    pub(crate) failed_supervisor: Option<FailedSupervisor>,
     /// Why the membership cannot be stored.
     pub(crate) not_stored: Option<String>,
     /// Describes a write of the fencing token that has stalled.
@@ -122,6 +124,7 @@ impl Sample {
             status,
             stopped,
             is_stopping: driver.is_stopping(),
+            failed_supervisor: driver.death.failed_supervisor.borrow().clone(),
             not_stored: driver.store_status.error(),
             fence_stall: driver.fence_worker.stall(),
             is_starting,

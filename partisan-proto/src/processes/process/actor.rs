@@ -391,13 +391,13 @@ impl<'a> ActorContext<'a> {
         self.me
     }
 
-    fn number(&mut self) -> u64 {
+    pub(super) fn number(&mut self) -> u64 {
         *self.numbers += 1;
         *self.numbers
     }
 
     #[inline]
-    fn act(&mut self, act: ProcessAct) {
+    pub(super) fn act(&mut self, act: ProcessAct) {
         self.effects.push(Effect::Act(act));
     }
 

@@ -3,6 +3,7 @@
 mod actor;
 mod broken_lanes;
 mod early_mail;
+mod failure;
 pub(super) mod host_status;
 mod leasing;
 mod limits;
@@ -26,6 +27,7 @@ pub(super) mod time_of_day;
 mod timers;
 
 pub use actor::{Actor, ActorContext, Effect, Input, MAX_PANICS};
+pub use failure::FailedSupervisor;
 
 use core::hash::Hash;
 
@@ -76,6 +78,7 @@ pub(crate) struct Processes {
     leasing: Leasing,
     limits: LimitReports,
     parents: Parents,
+    pub(crate) failed_supervisor: Option<FailedSupervisor>,
     /// Whether the node has begun to stop its processes.
     pub(crate) is_stopping: bool,
     pub(crate) early_mail: EarlyMail,
@@ -96,6 +99,7 @@ impl Processes {
             leasing: Leasing::default(),
             limits: LimitReports::default(),
             parents: Parents::default(),
+            failed_supervisor: None,
             is_stopping: false,
             early_mail: EarlyMail::default(),
         }
@@ -409,6 +413,9 @@ impl Processes {
             let from = ProcessAt::of(from);
             let exit = ProcessMessage::Exit { from, to, reason, linked: false };
             self.signal(cx, target.node(), Lane::default(), exit);
+        } else if *target == Target::Process(self.id(cx, Serial::NODE)) {
+            // Not every driver registers this process.
+            self.on_exit_to_node(from, &reason);
         } else if let Some(to) = self.registry.resolve(&to) {
             self.on_exit_signal(cx, transport, from, to, &reason);
         }
@@ -591,6 +598,7 @@ impl Processes {
         self.order.hash(hasher);
         self.in_doubt.iter().for_each(|channel| channel.hash(hasher));
         self.leasing.hash(hasher);
+        self.failed_supervisor.iter().for_each(|it| it.hash(hasher));
         self.early_mail.fingerprint(hasher);
     }
 }

@@ -186,7 +186,8 @@ impl Node {
 
     /// Starts a supervisor and waits until all its children run. It has no parent and runs as long
     /// as the node, unlike one of `supervisor:start_link/2`; use [`Process::start_link`] for a
-    /// link.
+    /// link. If it [gives up](crate::manual::processes#outages) while nothing watches it, the node is
+    /// unhealthy, and a `Service` that has started it before `run` stops.
     ///
     /// # Cancel safety
     /// As [`Node::start_server_with`]. A child that traps exits keeps its name until its running

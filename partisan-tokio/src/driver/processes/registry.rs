@@ -185,6 +185,12 @@ impl EventLoop {
             return;
         }
         if let ProcessAct::Ended(reason) = &*act {
+            // Publish this before the exit, so that whoever sees the exit also sees the failure.
+            if let Some(failed) =
+                self.core.failed_supervisor().filter(|it| it.process.serial == process)
+            {
+                self.driver.death.failed_supervisor.send_replace(Some(failed.clone()));
+            }
             self.on_process_ended(process, reason);
             self.on_task_dropped(process);
         }

@@ -1,6 +1,8 @@
 //! Supervisors and their children, over real TCP.
 
 mod event_handlers;
+#[cfg(feature = "service")]
+mod giving_up;
 mod predecessors;
 mod remote_children;
 mod stops;

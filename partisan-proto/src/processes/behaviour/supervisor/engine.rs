@@ -53,6 +53,8 @@ pub struct SupervisorEngine {
     pub(super) retries: OrderedMap<u64, Retry>,
     /// The owners of hosted children, and the monitors on them.
     pub(super) owners: OrderedMap<ProcessId, u64>,
+    /// The child that has exceeded the restart intensity.
+    pub(super) given_up_on: Option<String>,
 }
 
 #[derive(Debug)]
@@ -84,6 +86,7 @@ impl SupervisorEngine {
             waiting: VecDeque::new(),
             retries: OrderedMap::new(),
             owners: OrderedMap::new(),
+            given_up_on: None,
         }
     }
 
@@ -658,7 +661,11 @@ impl Engine for SupervisorEngine {
         self.run_steps(cx)
     }
 
-    fn terminate(&mut self, _: &mut ActorContext<'_>, _: &ExitReason) {}
+    fn terminate(&mut self, cx: &mut ActorContext<'_>, _: &ExitReason) {
+        if let Some(child) = self.given_up_on.take() {
+            cx.give_up_on(&child);
+        }
+    }
 
     fn next_awaited(&self, _: u64) -> Option<u64> {
         None

@@ -37,7 +37,7 @@ impl SupervisorEngine {
         let spec = ChildSpec { restart: Restart::Temporary, ..self.spec_for(id)? };
         let before = self.children.hosted(owner).map(|key| Step::Stop([key].into()));
         let key = self.children.add(spec, args, Some(owner));
-        self.owners.entry(owner.process).or_insert_with(|| cx.monitor_in_session(owner.process));
+        self.owners.entry(owner.process).or_insert_with(|| cx.monitor_for_cleanup(owner.process));
         let steps = before.into_iter().chain([Step::Start(key)]);
         self.begin_change(Purpose::Add(caller.reply_to()), steps);
         Ok(())

@@ -39,7 +39,8 @@
 //! - The [`Restart`] of a child decides whether it is restarted. The [`Strategy`] decides which
 //!   other children are restarted with it.
 //! - If more restarts happen within the period than the intensity allows, the supervisor stops all
-//!   children and then itself, with [`ExitReason::Shutdown`].
+//!   children and then itself, with [`ExitReason::Shutdown`]. If the application has no link to it and
+//!   no monitor on it, its node is [unhealthy](FailedSupervisor) from then on.
 //! - If a restart fails, the supervisor tries again after it has handled its mailbox. Each attempt
 //!   counts as a restart. With a [`Backoff`], every restart waits for a growing delay.
 //! - A panic in the function that creates a child is a failed start of that child.
@@ -87,6 +88,7 @@ mod spec;
 #[cfg(test)]
 mod tests;
 
+pub use crate::processes::process::FailedSupervisor;
 pub use backoff::Backoff;
 pub use engine::SupervisorEngine;
 #[doc(hidden)]

@@ -36,6 +36,7 @@ impl SupervisorEngine {
         let own = self.children.restarts_mut(key).filter(|_| is_per_child && !is_shared);
         if !own.unwrap_or(&mut self.restarts).add(cx.now(), intensity, period) {
             let child = self.id_of(key);
+            self.given_up_on = Some(child.clone());
             cx.report(Report::TooManyRestarts { child, intensity, period });
             return self.shut_down(cx, ExitReason::Shutdown);
         }
