@@ -25,9 +25,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Node;
-use crate::interface::{Event, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions};
+use crate::interface::{Event, Lane, ProcessAct, ProcessInfo, Server, Signal, SpawnOptions};
 use crate::messaging::broadcast::BroadcastTree;
 use crate::processes::SESSION_TAG;
+use crate::processes::behaviour::supervisor::Place;
 use crate::processes::mailbox::Load;
 pub use crate::processes::overview::details::FULL_OVERVIEW;
 use crate::types::{
@@ -205,6 +206,16 @@ impl SpawnRequest {
         Self { spawnable, argument, name: None, trap_exit: false, mailbox: None, held: false }
     }
 
+    /// A place that spawns a supervisor's child on `node` with this request. The child is linked to
+    /// its supervisor before it runs, so it exits with it, and when their connection is lost.
+    #[must_use]
+    pub fn into_place(self, node: NodeId) -> Place {
+        // A request always serializes.
+        let payload = write_whole(&Self { held: true, ..self }).unwrap_or_default();
+        let function = ProcessName::new(SPAWN).expect("the constant name is valid");
+        Place::spawn(Server::Function(node, function), payload)
+    }
+
     /// The options with which the driver spawns the process.
     #[must_use]
     pub fn options(&self) -> SpawnOptions {
@@ -293,6 +304,17 @@ impl RemoteSpawn {
             }
             _ => None,
         }
+    }
+
+    /// Whether the events of a [`Release::Start`] that the node has not handled yet make this process
+    /// stop trapping exits. The driver must then apply an exit signal itself, instead of delivering it.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn stops_trapping(process: Serial, pending: &[Event]) -> bool {
+        pending.iter().any(|event| {
+            matches!(event, Event::Process { process: owner, act }
+                if *owner == process && **act == ProcessAct::TrapExit(false))
+        })
     }
 }
 

@@ -36,9 +36,10 @@ use crate::types::panics::Contained;
 /// [`Node::register_spawnable`]: see
 /// [`ChildSpec::remote`](crate::api::behaviour::ChildSpec::remote).
 ///
-/// If the reply to the spawn request is lost, the process keeps running without a supervisor. To
-/// prevent this, have it monitor a process that you pass in its argument, or use a
-/// [host](crate::api::behaviour::supervisor::Place::host).
+/// The child is linked to its supervisor before it runs. So it exits with the supervisor, and when
+/// its node loses the connection to it. A child that traps exits must return when it gets that
+/// [`Signal::Exit`](partisan_proto::Signal::Exit). If it might not, use a
+/// [host](crate::api::behaviour::supervisor::Place::host), which kills it after a timeout.
 ///
 /// # Errors
 /// [`RequestError::Encode`]; [`RequestError::Name`] if the name is not valid.
@@ -48,10 +49,8 @@ pub fn spawn_place<T: Serialize + ?Sized>(
     argument: &T,
     options: SpawnOptions,
 ) -> Result<Place, RequestError> {
-    let held = false;
-    let request = spawn_request(name, argument, options, held)?;
-    let payload = postcard::to_allocvec(&request).map_err(RequestError::Encode)?;
-    Ok(Place::function(function(node, SPAWN)?, payload.into()))
+    let held = true;
+    Ok(spawn_request(name, argument, options, held)?.into_place(node))
 }
 
 /// Builds a remote spawn request. With `held`, the process does not start until it is released: see

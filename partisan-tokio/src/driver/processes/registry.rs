@@ -339,6 +339,16 @@ impl EventLoop {
             self.update_name(&alias);
         }
 
+        // Race: the core has trapped an exit signal that arrived in one batch with the release.
+        if let Signal::Exit { reason, .. } = &signal
+            && RemoteSpawn::stops_trapping(process, &self.feedback)
+        {
+            if !reason.is_normal() {
+                self.end_held(process, reason.clone());
+            }
+            return;
+        }
+
         let Some(entry) = self.processes.entries.get_mut(&process) else { return };
         // A running process receives the signal. A held one is started or terminated by it.
         let Some((_, spawn)) = entry.held.as_deref() else {
@@ -352,12 +362,14 @@ impl EventLoop {
                     self.run_process(process, task);
                 }
             }
-            Some(Release::End(reason)) => {
-                self.on_process_ended(process, &reason);
-                let act = Box::new(ProcessAct::Ended(reason));
-                self.feedback.push(Event::Process { process, act });
-            }
+            Some(Release::End(reason)) => self.end_held(process, reason),
             None => {}
         }
+    }
+
+    fn end_held(&mut self, process: Serial, reason: ExitReason) {
+        self.on_process_ended(process, &reason);
+        let act = Box::new(ProcessAct::Ended(reason));
+        self.feedback.push(Event::Process { process, act });
     }
 }

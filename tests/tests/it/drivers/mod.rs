@@ -12,6 +12,7 @@ mod scripted;
 mod servers;
 mod services;
 mod signal_order;
+mod spawned_children;
 mod supervisors;
 mod tasks;
 
@@ -140,6 +141,11 @@ mod linked_helper {
 /// A request must arrive before its short timeout, which real time does not guarantee.
 mod late_requests {
     in_virtual_time!(late_requests);
+}
+
+/// Lets virtual time pass.
+async fn pass(span: Duration) {
+    tokio::time::sleep_until(tokio::time::Instant::now() + span).await;
 }
 
 fn named(text: &str) -> SpawnOptions {

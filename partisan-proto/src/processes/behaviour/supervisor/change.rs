@@ -63,6 +63,8 @@ pub(super) enum Awaited {
     Place {
         key: Key,
         call: u64,
+        /// Ends the wait for a spawn, whose call goes on.
+        timer: Option<u64>,
         place: Place,
         left: VecDeque<Place>,
     },

@@ -53,6 +53,8 @@ pub struct SupervisorEngine {
     pub(super) retries: OrderedMap<u64, Retry>,
     /// The owners of hosted children, and the monitors on them.
     pub(super) owners: OrderedMap<ProcessId, u64>,
+    /// The calls of the remote spawns that have taken too long, until they end.
+    pub(super) late_spawns: OrderedSet<u64>,
     /// The child that has exceeded the restart intensity.
     pub(super) given_up_on: Option<String>,
 }
@@ -86,6 +88,7 @@ impl SupervisorEngine {
             waiting: VecDeque::new(),
             retries: OrderedMap::new(),
             owners: OrderedMap::new(),
+            late_spawns: OrderedSet::new(),
             given_up_on: None,
         }
     }
@@ -532,12 +535,18 @@ impl SupervisorEngine {
         number: u64,
         result: Result<Bytes, CallError>,
     ) {
+        if self.late_spawns.remove(&number) {
+            return Self::on_late_spawn(cx, result);
+        }
         let Some(change) = &mut self.change else {
             return;
         };
         let (key, process) = match core::mem::replace(&mut change.awaited, Awaited::Nothing) {
             Awaited::Start { key, process, call } if call == number => (key, process),
-            Awaited::Place { key, call, place, left } if call == number => {
+            Awaited::Place { key, call, timer, place, left } if call == number => {
+                if let Some(timer) = timer {
+                    cx.cancel_timer(timer);
+                }
                 return self.on_place_reply(cx, (key, place, left), result);
             }
             // This is not the awaited reply, so keep waiting.
@@ -563,8 +572,8 @@ impl SupervisorEngine {
         self.set_awaited(Awaited::Failure { key, process, monitor, error });
     }
 
-    /// Queues a delayed restart, checks whether a predecessor is dropped, or kills a child whose
-    /// shutdown timeout has expired.
+    /// Queues a delayed restart, checks whether a predecessor is dropped, ends the wait for a spawn,
+    /// or kills a child whose shutdown timeout has expired.
     fn on_timer(&mut self, cx: &mut ActorContext<'_>, number: u64) {
         if let Some(retry) = self.retries.remove(&number) {
             return self.waiting.push_back(Waiting::Retry { timer: number, retry });
@@ -572,6 +581,9 @@ impl SupervisorEngine {
         match self.change.as_mut().map(|change| &mut change.awaited) {
             Some(&mut Awaited::Drop { key, timer }) if timer == number => {
                 self.start_after_drop(cx, key);
+            }
+            Some(Awaited::Place { timer, .. }) if *timer == Some(number) => {
+                self.on_spawn_timeout(cx)
             }
             Some(Awaited::Stops { timers, .. }) => {
                 if let Some(process) = timers.remove(&number) {

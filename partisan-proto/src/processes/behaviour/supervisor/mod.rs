@@ -55,9 +55,9 @@
 //!
 //! A supervisor traps exits. Its children are linked to it, so they always exit with it.
 //!
-//! **Children on other nodes** ([`ChildSpec::remote`]) are monitored instead of linked. Such a
-//! child has a list of [`Place`]s, and starts at the first one that replies. A place is either a
-//! supervisor on another node, called the *host*, or a start function on that node.
+//! **Children on other nodes** ([`ChildSpec::remote`]) have a list of [`Place`]s, and start at the
+//! first one that replies. A place is a supervisor on another node, called the *host*, a start
+//! function on that node, or a remote spawn. A spawned child is linked, and the others are monitored.
 //!
 //! If the connection to a remote child is lost, the child is treated as having exited with
 //! [`NoConnection`](crate::ExitReason::NoConnection), and its [`Lost`] setting decides what happens

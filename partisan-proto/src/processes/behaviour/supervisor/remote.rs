@@ -4,6 +4,9 @@
 //! lost, the host stops the child and the owner considers it dead. A host stops any child with the
 //! same number before it starts another, so a lost reply is harmless. During a network partition,
 //! two instances of a child may run for a while. Only a lease prevents that.
+//!
+//! A child from a remote spawn has no host. It is spawned suspended, and runs only once the owner has
+//! linked to it, so that link stops it instead.
 
 use alloc::collections::VecDeque;
 use alloc::string::{String, ToString};
@@ -17,10 +20,12 @@ use super::{Answer, Ask, ChildError, Supervisor, SupervisorEngine};
 use crate::interface::Server;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{ServerRef, envelope};
-use crate::types::{CallError, Duration, ProcessId};
+use crate::types::{CallError, Duration, ExitReason, ProcessId};
 
 /// The timeout of a `ReleaseChild` call. Nothing waits for its reply.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long after `start_within` the reply to a spawn is still awaited, to kill its process.
+const LATE_SPAWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A location on another node where a remote child can start. It refers to the child by name,
 /// because code cannot be sent between nodes.
@@ -33,6 +38,8 @@ enum Start {
     Host { host: ServerRef<Supervisor>, id: String, args: Vec<u8> },
     /// A function or process on that node starts the child, and replies with its process ID.
     Function { server: Server, payload: Bytes },
+    /// Like `Function`, but the process is suspended until it gets the exit signal `normal`.
+    Spawn { server: Server, payload: Bytes },
 }
 
 /// What happens when a remote child, or the place that starts it, cannot be reached.
@@ -66,10 +73,19 @@ impl Place {
     /// A function or a process on that node starts the child. It receives `payload`, and must reply
     /// with the [`ProcessId`] of the new process in the postcard format.
     ///
-    /// The reply can be lost, which would leave the new process unsupervised. So that process must
-    /// exit on its own if nothing contacts it.
+    /// The supervisor only monitors that process, and the reply can be lost. So the process must
+    /// itself monitor the caller, and exit with it.
     pub fn function(server: impl Into<Server>, payload: Bytes) -> Self {
         Self(Start::Function { server: server.into(), payload })
+    }
+
+    /// A place whose function replies with a suspended process, as a remote spawn does.
+    pub(crate) const fn spawn(server: Server, payload: Bytes) -> Self {
+        Self(Start::Spawn { server, payload })
+    }
+
+    const fn is_spawn(&self) -> bool {
+        matches!(self.0, Start::Spawn { .. })
     }
 
     /// Asks this place to start the child. Returns the number of the call.
@@ -87,6 +103,20 @@ impl Place {
             Start::Function { server, payload } => {
                 Ok(cx.call(server.clone(), payload.clone(), within))
             }
+            Start::Spawn { server, payload } => {
+                let timeout = within.map(|within| within.saturating_add(LATE_SPAWN_TIMEOUT));
+                Ok(cx.call(server.clone(), payload.clone(), timeout))
+            }
+        }
+    }
+
+    /// Begins to watch the child that this place has started.
+    fn adopt(&self, cx: &mut ActorContext<'_>, process: ProcessId) {
+        if self.is_spawn() {
+            cx.link(process);
+            cx.exit(process, ExitReason::Normal);
+        } else {
+            cx.monitor_in_session(process);
         }
     }
 
@@ -102,7 +132,9 @@ impl Place {
     fn read(&self, payload: &[u8]) -> Result<Option<ProcessId>, ChildError> {
         let undecodable = |error: postcard::Error| ChildError::NoPlace(error.to_string());
         match self.0 {
-            Start::Function { .. } => envelope::read(payload).map(Some).map_err(undecodable),
+            Start::Function { .. } | Start::Spawn { .. } => {
+                envelope::read(payload).map(Some).map_err(undecodable)
+            }
             Start::Host { .. } => match envelope::read(payload).map_err(undecodable)? {
                 Answer::Started(started) => started,
                 other => Err(ChildError::NoPlace(alloc::format!("unexpected reply {other:?}"))),
@@ -126,10 +158,31 @@ impl SupervisorEngine {
         };
         let within = self.children.get(key).and_then(|child| child.spec.start_within);
         match place.ask(cx, key, within) {
-            Ok(call) => self.set_awaited(Awaited::Place { key, call, place, left: places }),
+            Ok(call) => {
+                let timeout = within.filter(|_| place.is_spawn());
+                let timer = timeout.map(|after| cx.send_after(after, cx.me(), envelope::timer()));
+                self.set_awaited(Awaited::Place { key, call, timer, place, left: places });
+            }
             Err(error) => {
                 self.start_remote(cx, key, places, ChildError::NoPlace(error.to_string()));
             }
+        }
+    }
+
+    /// Turns to the next place, because the awaited spawn takes too long.
+    pub(super) fn on_spawn_timeout(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(change) = &mut self.change else { return };
+        let awaited = core::mem::replace(&mut change.awaited, Awaited::Nothing);
+        if let Awaited::Place { key, call, place, left, .. } = awaited {
+            self.late_spawns.insert(call);
+            self.on_place_reply(cx, (key, place, left), Err(CallError::Timeout));
+        }
+    }
+
+    /// Kills the suspended process of a spawn that has timed out, because it may hold the child's name.
+    pub(super) fn on_late_spawn(cx: &mut ActorContext<'_>, result: Result<Bytes, CallError>) {
+        if let Ok(Ok(process)) = result.map(|payload| envelope::read::<ProcessId>(&payload)) {
+            cx.exit(process, ExitReason::Kill);
         }
     }
 
@@ -143,7 +196,7 @@ impl SupervisorEngine {
         match result.map(|payload| place.read(&payload)) {
             Ok(Ok(process)) => {
                 if let Some(process) = process {
-                    cx.monitor_in_session(process);
+                    place.adopt(cx, process);
                 }
                 self.on_child_started(cx, key, process);
             }
