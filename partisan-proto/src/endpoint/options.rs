@@ -89,7 +89,8 @@ impl EndpointOptions {
     /// Lets the endpoint read the driver's clocks. `now` is the monotonic clock that you pass to
     /// all other methods, and `since_1970` is the wall clock.
     ///
-    /// The endpoint then reads the time before each actor step. This enforces
+    /// The endpoint then reads the time before and after each input of an actor. So it skips calls that
+    /// have timed out, and a slow handler's timers are not early. This enforces
     /// [`Limits::turn_time`], and lets any number of keyed servers and lease holders run in one
     /// turn. The endpoint also detects a system suspend, during which only the wall clock advances.
     pub fn set_clocks(

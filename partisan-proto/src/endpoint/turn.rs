@@ -4,6 +4,9 @@
 //! take long, so the current time is *stale* after each one. If the endpoint has the driver's
 //! clocks, it reads the time again. Otherwise it defers these actors until the driver passes a
 //! newer time, while all other actors keep running.
+//!
+//! The inputs that a server has buffered while a handler was pending take one step each, like those
+//! in its mailbox.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -14,6 +17,7 @@ use core::task::Waker;
 
 use super::{Endpoint, Io};
 use crate::interface::Event;
+use crate::processes::host::Pacing;
 use crate::types::{Instant, Serial};
 
 /// The run queue, and the budget that the current turn has used.
@@ -213,6 +217,14 @@ impl Endpoint {
     }
 
     fn take_step(&mut self, step: Step) {
+        let (Step::Run(process) | Step::Resume(process)) = step;
+        let pacing = match self.clocks {
+            _ if self.node.is_holder(process) => Pacing::Always,
+            Some(_) => Pacing::UnlessStopping,
+            None => Pacing::Never,
+        };
+        self.host.set_pacing(process, pacing);
+
         match step {
             Step::Run(process) => {
                 self.host.run(self.now, process);
@@ -226,6 +238,8 @@ impl Endpoint {
                 }
             }
         }
+        // The step may have taken long, and the timers and calls that it has set start now.
+        self.read_clock();
         self.run_to_completion();
     }
 

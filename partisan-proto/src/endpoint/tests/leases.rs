@@ -100,6 +100,51 @@ impl AsyncServer for Slow {
     }
 }
 
+/// A server that buffers its inputs while it sleeps at its start. Each of them is slow.
+#[derive(Debug)]
+struct Backlogged(Arc<Machine>);
+
+impl Protocol for Backlogged {
+    type Call = ();
+    type Reply = ();
+    /// The delay of a timer to set after the work.
+    type Cast = Option<Duration>;
+}
+
+impl AsyncServer for Backlogged {
+    async fn started(&mut self, cx: &AsyncContext) {
+        cx.sleep(5 * STEP).await;
+    }
+
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) {
+        self.0.slow_step();
+    }
+
+    async fn handle_cast(&mut self, timer: Option<Duration>, cx: &AsyncContext) {
+        self.0.slow_step();
+        timer.into_iter().for_each(|after| cx.set_timer("next", after));
+    }
+
+    async fn handle_named_timer(&mut self, _: &str, _: &AsyncContext) {
+        self.0.slow_step();
+    }
+}
+
+fn backlogged(net: &mut Network, machine: &Arc<Machine>) -> (ProcessId, ServerRef<Backlogged>) {
+    let now = net.now();
+    let server = AsyncServerProcess::of_async(Backlogged(Arc::clone(machine)));
+    let process = net[1].spawn(now, server, SpawnOptions::default()).unwrap();
+    (process, ServerRef::new(process))
+}
+
+/// Runs an endpoint without a network, with the clock advancing between its turns.
+fn run_until(machine: &Machine, endpoint: &mut Endpoint, end: Instant, reuses_time: bool) {
+    while machine.now() < end {
+        machine.run_alone(endpoint, reuses_time);
+        machine.set(machine.now() + Duration::from_millis(1));
+    }
+}
+
 /// Starts the lease servers. Endpoint 0 is the only voter.
 fn leases(net: &mut Network, index: usize) -> Leases {
     let now = net.now();
@@ -164,6 +209,50 @@ fn a_holder_starts_no_step_after_its_lease_expires_even_in_a_long_turn() {
         assert_steps_end_in_time(&machine, now);
         assert_eq!(net[1].check_lease(machine.now(), &lease), Err(ServiceError::Ended(holder)));
     }
+}
+
+#[test]
+fn a_holder_starts_no_buffered_input_after_its_lease_expires() {
+    for (has_clocks, reuses_time) in DRIVERS {
+        let (mut net, machine, leases, _) = pair(has_clocks);
+        let (holder, server) = backlogged(&mut net, &machine);
+        hold(&mut net, &machine, &leases, holder);
+
+        let me = attach(&mut net, 1);
+        let now = net.now();
+        (0..500).for_each(|_| net[1].act(now, me, |cx| server.cast(cx, &None).unwrap()).unwrap());
+        run_until(&machine, &mut net[1], now + LENGTH, reuses_time);
+        assert_steps_end_in_time(&machine, now);
+    }
+}
+
+#[test]
+fn with_clocks_a_buffered_call_does_not_begin_after_its_timeout() {
+    let (mut net, machine, ..) = pair(true);
+    let (_, server) = backlogged(&mut net, &machine);
+    let me = attach(&mut net, 1);
+    let now = net.now();
+    let call = |cx: &mut ActorContext<'_>| _ = server.call(cx, &(), Some(SECOND / 2)).unwrap();
+    (0..100).for_each(|_| net[1].act(now, me, call).unwrap());
+
+    run_until(&machine, &mut net[1], now + SECOND, true);
+    let last = machine.steps.lock().unwrap().last().unwrap().since(now);
+    assert!(SECOND / 4 < last && last <= SECOND / 2, "the last call began after {last:?}");
+}
+
+#[test]
+fn with_clocks_a_timer_starts_when_its_slow_handler_returns() {
+    let (mut net, machine, ..) = pair(true);
+    let (_, server) = backlogged(&mut net, &machine);
+    let me = attach(&mut net, 1);
+    let now = net.now();
+    for timer in [None, None, None, Some(2 * STEP)] {
+        net[1].act(now, me, |cx| server.cast(cx, &timer).unwrap()).unwrap();
+    }
+
+    run_until(&machine, &mut net[1], now + SECOND, true);
+    let steps = machine.steps.lock().unwrap();
+    assert_eq!(steps[4].since(steps[3] + STEP), 2 * STEP);
 }
 
 #[test]

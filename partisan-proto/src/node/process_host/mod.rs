@@ -68,7 +68,7 @@ use crate::node::stop::Stop;
 use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::host::HostStatus;
 use crate::processes::host::{
-    Catch, Place, ReportLimit, Runner, ShutdownReport, Step, catch_panic,
+    Catch, Pacing, Place, ReportLimit, Runner, ShutdownReport, Step, catch_panic,
 };
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
 use crate::processes::{Actor, ActorContext, Effect, Input};
@@ -412,6 +412,8 @@ impl ProcessHost {
         if matches!(entry.state, State::Starting) {
             entry.state = State::Running;
             self.step(now, process, Runner::start);
+        } else if entry.runner.is_step_split() {
+            self.step(now, process, Runner::continue_step);
         } else if entry.is_running()
             && let Some(input) = self.mailboxes.take_for(&entry.runner)
         {
@@ -436,7 +438,9 @@ impl ProcessHost {
         }
         let before = self.effects.len();
         self.step(now, process, |runner, step| {
-            if !runner.output().is_ending() {
+            if runner.is_step_split() {
+                runner.continue_step(step);
+            } else if !runner.output().is_ending() {
                 runner.resume(step, &mut Context::from_waker(waker));
             }
         });
@@ -444,6 +448,13 @@ impl ProcessHost {
         // request another poll.
         if self.effects.len() > before && self.resumable.contains(&process) {
             waker.wake_by_ref();
+        }
+    }
+
+    /// Sets whether a behavior takes a [step](ProcessHost::run) for each input that it has buffered.
+    pub(crate) fn set_pacing(&mut self, process: Serial, pacing: Pacing) {
+        if let Some(entry) = self.processes.get_mut(&process) {
+            entry.runner.set_pacing(pacing, &self.status);
         }
     }
 
@@ -580,6 +591,7 @@ impl ProcessHost {
         };
         entry.is_ready = match entry.state {
             State::Starting => true,
+            State::Running if entry.runner.is_step_split() => true,
             State::Running => {
                 let mailbox = self.mailboxes.all.get_mut(Key::Process(process));
                 mailbox.is_some_and(|mailbox| mailbox.has_input_for(&entry.runner))

@@ -83,6 +83,7 @@ pub use crate::interface::declaration::is_service;
 pub use crate::processes::process::SESSION_TAG;
 #[doc(hidden)]
 pub use crate::processes::process::host_status::HostStatus;
+pub(crate) use crate::processes::process::schedule::Pacing;
 pub use crate::processes::process::stopping::{
     Activity, HandoverLimits, PROCESS_GRACE, ProcessKind, Role, Workload,
 };

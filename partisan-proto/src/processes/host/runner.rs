@@ -18,7 +18,7 @@ use super::{Catch, HostStatus, Output, ProcessKind, Queued, Workload, caught, ur
 use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
 use crate::processes::mailbox::Load;
 use crate::processes::offer::RunMailboxes;
-use crate::processes::process::schedule::Schedule;
+use crate::processes::process::schedule::{Pacing, Schedule};
 use crate::processes::process::time_of_day::TimeOfDay;
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::log::NodeNames;
@@ -185,6 +185,14 @@ impl<A: Actor + ?Sized> Runner<A> {
     pub fn cooperate(&mut self, status: &HostStatus) {
         if caught(|| self.actor.can_split_steps()) == Some(true) {
             self.schedule.is_cooperative = true;
+            self.status.get_or_insert_with(|| status.clone());
+        }
+    }
+
+    /// Sets how a behavior splits its next steps. The driver continues them as for [`Runner::cooperate`].
+    pub(crate) fn set_pacing(&mut self, pacing: Pacing, status: &HostStatus) {
+        if self.schedule.pacing != pacing && caught(|| self.actor.can_split_steps()) == Some(true) {
+            self.schedule.pacing = pacing;
             self.status.get_or_insert_with(|| status.clone());
         }
     }

@@ -10,8 +10,12 @@ use crate::interface::ProcessAct;
 pub(crate) struct Schedule {
     /// Whether the driver continues a step that is split, and resumes a handler that yields.
     pub(crate) is_cooperative: bool,
+    /// Whether the driver wants each held input in a part of its own.
+    pub(crate) pacing: Pacing,
     /// Whether the actor waits for [`Actor::continue_step`](super::Actor::continue_step).
     pub(crate) is_split: bool,
+    /// Whether this part continues a step, and has not handled a held input yet.
+    pub(crate) is_fresh: bool,
     /// Whether the driver wakes an actor that waits for a full mailbox.
     pub(crate) wakes_offerers: bool,
     /// How many effects are known to hold no reply of this part of the step.
@@ -22,13 +26,27 @@ pub(crate) struct Schedule {
     pub(crate) copies: u32,
 }
 
+/// When a behavior splits its step before each held input, so that a single-threaded driver can read
+/// its clock and fire its timers in between.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Pacing {
+    #[default]
+    Never,
+    /// Unless it is asked to stop, because a kill between the parts would prevent `terminate`.
+    UnlessStopping,
+    /// The behavior holds a lease, so it must be killed in time.
+    Always,
+}
+
 impl Schedule {
     /// Begins a step, or the next part of a split one, with this many effects not yet performed.
     #[inline]
     pub(crate) const fn begin(self, effects: usize) -> Self {
         Self {
             is_cooperative: self.is_cooperative,
+            pacing: self.pacing,
             is_split: false,
+            is_fresh: self.is_split,
             wakes_offerers: self.wakes_offerers,
             scanned: effects as u32,
             batch: if self.is_split { self.batch } else { 0 },
@@ -38,6 +56,21 @@ impl Schedule {
 }
 
 impl ActorContext<'_> {
+    /// Splits the step before a held input, if the driver's [`Pacing`] or an earlier reply asks for that.
+    /// Returns whether the actor must return now.
+    #[inline]
+    pub(crate) fn split_before_input(&mut self, holds_parent_exit: bool) -> bool {
+        let is_paced = match self.schedule.pacing {
+            // A kill between the parts of a step would keep a held exit signal from running `terminate`.
+            Pacing::Never => return !holds_parent_exit && self.split_after_reply(),
+            Pacing::UnlessStopping => !holds_parent_exit && !self.is_node_stopping(),
+            Pacing::Always => true,
+        };
+        let is_split = is_paced && !mem::take(&mut self.schedule.is_fresh);
+        self.schedule.is_split |= is_split;
+        is_split
+    }
+
     /// Splits the step if it has replied, and if the driver allows that. The driver then
     /// may perform the effects so far, and continues the step. Returns whether the actor must return now.
     ///

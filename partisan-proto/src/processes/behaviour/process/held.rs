@@ -97,8 +97,7 @@ impl<E: Engine> Behaviour<E> {
 
     pub(super) fn drain_held(&mut self, cx: &mut ActorContext<'_>) {
         while !self.is_paced && self.has_due_input() && !cx.is_finishing() {
-            // A kill between the parts of a step would keep a held exit signal from running `terminate`.
-            if !self.holds_parent_exit && cx.split_after_reply() {
+            if cx.split_before_input(self.holds_parent_exit) {
                 return;
             }
 
