@@ -83,6 +83,8 @@ pub use crate::interface::declaration::is_service;
 pub use crate::processes::process::SESSION_TAG;
 #[doc(hidden)]
 pub use crate::processes::process::host_status::HostStatus;
+#[doc(hidden)]
+pub use crate::processes::process::schedule::ExitFlag;
 pub(crate) use crate::processes::process::schedule::Pacing;
 pub use crate::processes::process::stopping::{
     Activity, HandoverLimits, PROCESS_GRACE, ProcessKind, Role, Workload,

@@ -18,7 +18,7 @@ use super::{Catch, HostStatus, Output, ProcessKind, Queued, Workload, caught, ur
 use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
 use crate::processes::mailbox::Load;
 use crate::processes::offer::RunMailboxes;
-use crate::processes::process::schedule::{Pacing, Schedule};
+use crate::processes::process::schedule::{ExitFlag, Pacing, Schedule};
 use crate::processes::process::time_of_day::TimeOfDay;
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::log::NodeNames;
@@ -46,6 +46,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     names: Option<NodeNames>,
     /// `None` unless the actor is a supervisor or splits its steps.
     status: Option<HostStatus>,
+    exit_flag: Option<Arc<dyn ExitFlag>>,
     schedule: Schedule,
     /// See [`Runner::buffered`].
     buffered: Option<Load>,
@@ -117,6 +118,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             rtt: None,
             names: None,
             status: None,
+            exit_flag: None,
             schedule: Schedule::default(),
             buffered: None,
             takes_runs,
@@ -195,6 +197,12 @@ impl<A: Actor + ?Sized> Runner<A> {
             self.schedule.pacing = pacing;
             self.status.get_or_insert_with(|| status.clone());
         }
+    }
+
+    /// Lets a long step end early, on a driver that can end the process from another thread.
+    #[doc(hidden)]
+    pub fn share_exit_flag(&mut self, flag: Arc<dyn ExitFlag>) {
+        self.exit_flag = Some(flag);
     }
 
     /// Promises to honor [`Offer::wake`], so that a forwarder need not poll a full mailbox often.
@@ -466,6 +474,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         cx.rtt = self.rtt.as_ref();
         cx.names = &self.names;
         cx.status = &self.status;
+        cx.exit_flag = &self.exit_flag;
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);
         }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::SESSION_TAG;
 use super::host_status::HostStatus;
-use super::schedule::Schedule;
+use super::schedule::{ExitFlag, Schedule};
 use super::stopping::{HandoverLimits, Workload};
 use super::time_of_day::TimeOfDay;
 use crate::interface::{
@@ -286,6 +286,7 @@ pub struct ActorContext<'a> {
     pub(crate) status: &'a Option<HostStatus>,
     /// The inputs that the actor has buffered, and that still count toward the limit of its mailbox.
     pub(crate) buffered: Load,
+    pub(crate) exit_flag: &'a Option<Arc<dyn ExitFlag>>,
     /// Whether the actor's output was congested when this step began.
     pub(crate) is_congested: bool,
     /// What the driver allows, and what this step has asked of it.
@@ -342,6 +343,7 @@ impl<'a> ActorContext<'a> {
             names: &None,
             status: &None,
             buffered: Load::default(),
+            exit_flag: &None,
             is_congested: false,
             schedule: Schedule::default(),
             deadline: None,

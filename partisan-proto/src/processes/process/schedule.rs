@@ -1,6 +1,6 @@
 //! How an actor's work is divided into steps.
 
-use core::mem;
+use core::{fmt, mem};
 
 use super::{ActorContext, Effect};
 use crate::interface::ProcessAct;
@@ -38,6 +38,13 @@ pub(crate) enum Pacing {
     Always,
 }
 
+/// Tells an actor that another thread has ended its process, as a kill does. For drivers.
+#[doc(hidden)]
+pub trait ExitFlag: fmt::Debug + Send + Sync {
+    /// Whether the process has exited.
+    fn has_exited(&self) -> bool;
+}
+
 impl Schedule {
     /// Begins a step, or the next part of a split one, with this many effects not yet performed.
     #[inline]
@@ -56,6 +63,13 @@ impl Schedule {
 }
 
 impl ActorContext<'_> {
+    /// Whether the process was ended during this step. A loop over handlers must then stop, because a
+    /// successor may already have its name or its lease.
+    #[inline]
+    pub(crate) fn has_exited(&self) -> bool {
+        self.exit_flag.as_ref().is_some_and(|flag| flag.has_exited())
+    }
+
     /// Splits the step before a held input, if the driver's [`Pacing`] or an earlier reply asks for that.
     /// Returns whether the actor must return now.
     #[inline]

@@ -192,7 +192,7 @@ impl KeyedProcess {
             if !is_checked {
                 return self.check_within(cx, Duration::ZERO);
             }
-            if cx.split_after_reply() {
+            if cx.has_exited() || cx.split_after_reply() {
                 return;
             }
             self.begin_due_input(cx);

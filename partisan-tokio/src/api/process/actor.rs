@@ -211,6 +211,7 @@ pub(crate) fn actor_task(
     runner.set_names(driver.node_names.clone());
     runner.share_status(&driver.host_status);
     runner.cooperate(&driver.host_status);
+    runner.share_exit_flag(Arc::clone(process.state()) as _);
     runner.promise_wakeups();
     runner.share_callers(Arc::clone(&process.node().driver) as _);
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
@@ -626,12 +627,12 @@ fn with_step(
 /// the process has exited.
 fn next_input(process: &mut Process) -> Option<processes::Input> {
     Some(match process.next_prefetched()? {
+        Entry::Message(_) | Entry::Request(..) if process.state().is_gone() => return None,
         Entry::Message(message) => processes::Input::Message {
             from: message.from,
             channel: message.channel,
             payload: message.payload,
         },
-        Entry::Request(..) if process.state().is_gone() => return None,
         Entry::Request(reply_to, payload) => processes::Input::Request { reply_to, payload },
         Entry::Signal(signal) if process.is_revoked(&signal) => return None,
         Entry::Signal(signal) => processes::Input::Signal(*signal),

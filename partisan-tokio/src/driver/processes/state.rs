@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use partisan_proto::driver::host::{Activity, ProcessKind, Workload};
+use partisan_proto::driver::host::{Activity, ExitFlag, ProcessKind, Workload};
 use partisan_proto::types::Serial;
 use partisan_proto::{CommandError, ProcessId, Signal};
 use tokio::sync::oneshot;
@@ -234,5 +234,11 @@ impl ProcessState {
             drop(expected);
             drop(waiting);
         }
+    }
+}
+
+impl ExitFlag for ProcessState {
+    fn has_exited(&self) -> bool {
+        self.is_gone()
     }
 }

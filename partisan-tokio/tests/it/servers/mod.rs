@@ -2,6 +2,7 @@
 
 mod async_handlers;
 mod behaviours;
+mod kills;
 mod suspension;
 mod try_cast;
 

@@ -45,6 +45,7 @@ impl<S: GenServer> ServerEngine<S> {
                     self.arm(cx);
                     return ControlFlow::Continue(());
                 }
+                Next::Continue(_) if cx.has_exited() => return ControlFlow::Continue(()),
                 Next::Continue(then) => next = self.server.handle_continue(then, cx),
                 Next::Stop(reason) => return ControlFlow::Break(reason),
             }

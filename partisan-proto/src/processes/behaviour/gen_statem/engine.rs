@@ -86,6 +86,9 @@ impl<M: GenStatem> StatemEngine<M> {
                     None => return ControlFlow::Continue(()),
                 },
             };
+            if cx.has_exited() {
+                return ControlFlow::Continue(());
+            }
             self.handle(cx, event)?;
         }
     }

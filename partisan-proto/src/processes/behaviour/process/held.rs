@@ -97,7 +97,7 @@ impl<E: Engine> Behaviour<E> {
 
     pub(super) fn drain_held(&mut self, cx: &mut ActorContext<'_>) {
         while !self.is_paced && self.has_due_input() && !cx.is_finishing() {
-            if cx.split_before_input(self.holds_parent_exit) {
+            if cx.has_exited() || cx.split_before_input(self.holds_parent_exit) {
                 return;
             }
 
