@@ -12,8 +12,8 @@ use super::{AnyCall, Lease, OpenCalls, ServiceError};
 use crate::interface::Lane;
 use crate::processes::behaviour::{Protocol, ServerRef};
 use crate::services::groups::{
-    GroupCall, GroupReply, GroupServer, MemberProtocol, MemberReply, MemberRequest, RosterCall,
-    RosterEntry,
+    GroupCall, GroupReply, GroupServer, HolderCheck, MemberProtocol, MemberReply, MemberRequest,
+    RosterCall, RosterEntry,
 };
 use crate::services::keyed::KeyedError;
 use crate::services::leases::{HolderCall, LeaseCall, LeaseReply, LeaseServer};
@@ -57,6 +57,9 @@ pub(super) enum Call {
     /// Looks up a name before registering it, for cancel safety. A server that is still syncing with its
     /// peers defers calls. If the request is canceled meanwhile, only this harmless lookup runs later.
     BeforeRegister(ProcessName, ProcessId),
+    /// Waits until the server has removed or confirmed this holder of a name, which a monitor has
+    /// reported as down. The registration of the other process follows, or without one a lookup.
+    CheckHolder(ProcessName, ProcessId, Option<ProcessId>),
     Roster(RosterCall),
     Topic(TopicCall, ChannelId),
     Lease(LeaseCall),
@@ -142,6 +145,7 @@ impl<T> Request<T> {
                 | Call::Member(_)
                 | Call::PickAmong(..)
                 | Call::BeforeRegister(..)
+                | Call::CheckHolder(..)
                 | Call::Roster(_),
             ) => Some(RunningTimeout::new(self.timeout)),
             _ => None,
@@ -260,6 +264,11 @@ impl<T> Request<T> {
         (me, is_down): Asker<'_>,
     ) -> Option<Result<T, ServiceError>> {
         let call = self.call.as_mut().ok()?;
+        if let Some(next) = call.around_dead_holder(&reply, is_down) {
+            *call = next;
+            return None;
+        }
+
         let reply = match (&*call, reply) {
             // A monitor has reported the member's exit before the group has. Pick again among the
             // others.
@@ -322,6 +331,9 @@ impl Call {
             Self::Member(request) => members(request.clone()),
             Self::PickAmong(group, _) => members(MemberRequest::Candidates(group.clone())),
             Self::BeforeRegister(name, _) => groups(&GroupCall::Whereis(name.clone())),
+            Self::CheckHolder(name, holder, _) => {
+                (GroupServer::on(me).target().clone(), HolderCheck::write(name, *holder))
+            }
             Self::Roster(call) => (GroupServer::on(me).target().clone(), call.write()),
             Self::Topic(call, _) => to(&TopicServer::on(me), call),
             Self::Lease(call) => to(&LeaseServer::on(me), call),
@@ -337,7 +349,9 @@ impl Call {
     /// fencing token counts as a refusal. Returns `None` if a call to any member continues.
     fn read(&mut self, answer: Result<Bytes, CallError>) -> Result<Option<Reply>, ServiceError> {
         let reply = match self {
-            Self::Group(_) | Self::BeforeRegister(..) => read_whole(&answer?).map(Reply::Group),
+            Self::Group(_) | Self::BeforeRegister(..) | Self::CheckHolder(..) => {
+                read_whole(&answer?).map(Reply::Group)
+            }
             Self::Member(_) | Self::PickAmong(..) => read_whole(&answer?).map(Reply::Member),
             Self::Roster(_) => read_whole(&answer?).map(Reply::Roster),
             Self::Topic(..) => read_whole(&answer?).map(Reply::Topic),
@@ -347,6 +361,35 @@ impl Call {
             Self::Any(call) => return Ok(call.on_answer(answer).transpose()?.map(Reply::Any)),
         };
         reply.map(Some).map_err(ServiceError::Decode)
+    }
+
+    /// The next call of a request about a name whose holder is down. Without it, a standby that
+    /// retries at the holder's `Down` would spin until the replica has learned of the exit.
+    fn around_dead_holder(
+        &self,
+        reply: &Reply,
+        is_down: &dyn Fn(ProcessId) -> bool,
+    ) -> Option<Self> {
+        let holder = match reply {
+            Reply::Group(GroupReply::Taken(holder)) => Some(*holder),
+            Reply::Group(GroupReply::Free) => None,
+            _ => return None,
+        };
+        let (name, candidate) = match self {
+            // The holder was only unreachable.
+            Self::CheckHolder(_, checked, _) if holder == Some(*checked) => return None,
+            Self::CheckHolder(name, _, Some(candidate)) => {
+                return Some(Self::Group(GroupCall::Register(name.clone(), *candidate)));
+            }
+            Self::CheckHolder(name, _, None) => {
+                return Some(Self::Group(GroupCall::Whereis(name.clone())));
+            }
+            Self::Group(GroupCall::Register(name, candidate)) => (name, Some(*candidate)),
+            Self::Group(GroupCall::Whereis(name)) => (name, None),
+            _ => return None,
+        };
+        let holder = holder.filter(|holder| is_down(*holder))?;
+        Some(Self::CheckHolder(name.clone(), holder, candidate))
     }
 
     /// The error that a reply stands for.
@@ -392,6 +435,7 @@ impl Call {
             )
             | Self::Lease(LeaseCall::Release(_, process))
             | Self::Fence(_, process) => Some(*process),
+            Self::CheckHolder(_, _, candidate) => *candidate,
             Self::Hold(lease) => Some(lease.holder()),
             _ => None,
         }

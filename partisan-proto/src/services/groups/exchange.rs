@@ -59,6 +59,10 @@ pub(super) enum Task {
     InviteUnknown(NodeId),
     /// Stop holding back senders for this node's answer to a probe.
     ProbeTimeout(NodeId),
+    /// Ask this node whether its holders of names are alive.
+    BeginHolderCheck(NodeId),
+    /// Ask again if it has not answered.
+    RepeatHolderCheck(NodeId),
     /// Ask a hub again, because its digest has differed.
     AskDigest(NodeId),
     /// Tell more watchers and followers about changes.
@@ -103,6 +107,8 @@ impl GroupServer {
             Task::AnswerSearch(node, responders) => self.answer_search(cx, node, responders),
             Task::InviteUnknown(node) => self.invite_unknown(cx, node),
             Task::ProbeTimeout(node) => self.probes.on_timeout(node),
+            Task::BeginHolderCheck(node) => self.begin_holder_checks(cx, node),
+            Task::RepeatHolderCheck(node) => self.ask_for_holders(cx, node),
             Task::AskDigest(hub) => self.ask_digest(cx, hub),
             // That follows every input.
             Task::FlushChanges => {}

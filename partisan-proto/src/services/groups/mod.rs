@@ -97,7 +97,8 @@
 //! **Cluster names favor availability over consistency.** A registration succeeds unless the local
 //! node knows another holder. So two nodes can register a name concurrently, and so can both sides
 //! of a partition. Use a [lease](super::leases) if that must never happen. Once the conflict is
-//! known, the process with the smaller identifier keeps the name. The other one gets an exit signal
+//! known, the process with the smaller identifier keeps the name. When its node has confirmed that it
+//! still holds the name, the other one gets an exit signal
 //! with [`ExitReason::ShutdownWith`](crate::ExitReason) and the text [`NAME_LOST`]. If it traps
 //! exits, it can hand over its state first. A supervisor stops its children and then itself.
 //!
@@ -179,6 +180,7 @@ mod exchange;
 pub(crate) mod fanout;
 mod first_reads;
 mod followers;
+mod holders;
 mod lost_peers;
 mod members;
 mod messages;
@@ -200,6 +202,7 @@ mod values;
 mod watchers;
 
 pub(super) use choosing::{Choice, Policy};
+pub(super) use holders::HolderCheck;
 pub use members::{
     MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
     MemberRequest, Value, ValueError,

@@ -42,6 +42,9 @@ impl GroupServer {
         self.replicate(cx, Input::Answer { from, parts, more });
         self.detect(cx, detector::Input::Gossip);
         self.replicate(cx, Input::AnswerApplied);
+        if !more {
+            self.confirm_holders(cx, from);
+        }
     }
 
     /// Applies a part of a record, wherever it has come from.

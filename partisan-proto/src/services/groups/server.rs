@@ -18,6 +18,7 @@ use super::discovery::Discovery;
 use super::exchange::{BATCH_DELAY, COMPARE_INTERVAL, Task};
 use super::first_reads::{FirstReads, Read};
 use super::followers::Followers;
+use super::holders::Holders;
 use super::lost_peers::LostPeers;
 use super::messages::{GroupDigest, MemberMessage, forwarder_name, gossip_name, offers_name};
 use super::notice::Notice;
@@ -34,8 +35,8 @@ use super::values::{Member, Values};
 use super::watchers::Watchers;
 use super::{
     GROUP_HANDLER, GROUP_NAMES, GROUP_SERVER, GroupCall, GroupNews, GroupReply, MAX_JOINED,
-    MAX_WAITING, MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, NEWS_HANDLER,
-    Place, RecordState, ServerRun, Value,
+    MAX_WAITING, MemberCall, MemberProtocol, MemberReply, MemberRequest, NEWS_HANDLER, Place,
+    RecordState, ServerRun, Value,
 };
 use crate::interface::{Dissemination, NodeFilter, Signal};
 use crate::processes::behaviour::{
@@ -81,6 +82,7 @@ pub struct GroupServer {
     pub(super) replication: Replication,
     /// The requests about cluster names that wait for the catch-up.
     pub(super) waiting_names: Vec<(GroupCall, Caller<GroupReply>)>,
+    pub(super) holders: Holders,
     pub(super) probes: Probes,
     pub(super) unreachable: Unreachable,
     pub(super) discovery: Discovery,
@@ -144,10 +146,7 @@ impl GroupServer {
                 GroupReply::Done
             }
 
-            GroupCall::Whereis(name) => {
-                let holder = self.records.at(&Place::Name(name)).next();
-                holder.map_or(GroupReply::Free, GroupReply::Taken)
-            }
+            GroupCall::Whereis(name) => self.look_up(&name),
             GroupCall::Processes(group) => {
                 GroupReply::Processes(self.records.processes(me.node, group))
             }
@@ -342,9 +341,7 @@ impl GroupServer {
                 Place::Group(group) => self.on_member(cx, group, process, joined),
                 Place::Name(name) => {
                     self.sizes.on_name(name, process, joined);
-                    if joined {
-                        self.resolve_conflict(cx, &place);
-                    }
+                    self.on_name_change(cx, name, process, joined);
                 }
             }
         }
@@ -383,19 +380,6 @@ impl GroupServer {
         self.followers.flush(cx, &self.records, &self.values);
         if self.watchers.log.has_backlog() || self.followers.has_backlog() {
             self.schedule(cx, Duration::ZERO, Task::FlushChanges);
-        }
-    }
-
-    /// Resolves a conflict over a cluster name: the process with the smallest identifier keeps it.
-    /// Each server evicts only its own processes.
-    fn resolve_conflict(&mut self, cx: &mut ActorContext<'_>, name: &Place) {
-        let me = cx.me();
-        let losers = self.records.at(name).skip(1).filter(|process| process.node == me.node);
-        for process in losers.collect::<Vec<_>>() {
-            self.leave(cx, name.clone(), process);
-            if let Some(reason) = ExitReason::shutdown_with(NAME_LOST.as_bytes()) {
-                cx.exit(process, reason);
-            }
         }
     }
 
@@ -500,7 +484,7 @@ impl GroupServer {
         }
     }
 
-    fn leave(&mut self, cx: &mut ActorContext<'_>, place: Place, process: ProcessId) {
+    pub(super) fn leave(&mut self, cx: &mut ActorContext<'_>, place: Place, process: ProcessId) {
         let local = self.local.get_mut(&process.serial);
         if local.is_some_and(|local| local.joined.remove(&place)) {
             self.entries -= 1;
@@ -630,7 +614,7 @@ impl GenServer for GroupServer {
             self.on_member_request(cx, request.into_wire(), Caller::new(from));
             return true;
         }
-        if self.on_roster_call(cx, call, from) {
+        if self.on_roster_call(cx, call, from) || self.on_holder_check(cx, call, from) {
             return true;
         }
 

@@ -4,6 +4,7 @@
 
 mod cases;
 mod connecting;
+mod dead_holders;
 mod exits;
 mod keys;
 mod overlays;

@@ -371,6 +371,12 @@ fn the_process_with_the_smaller_identifier_keeps_a_name() {
     server.message(ServerRef::<GroupServer>::write_cast(&news).unwrap());
     server.run();
     assert_eq!(ask(&mut server, &GroupCall::Whereis(leader)), GroupReply::Taken(holder));
+    let is_exit = |effect: &Effect| matches!(effect, Effect::Act(ProcessAct::Exit { .. }));
+    assert!(!server.take_effects().iter().any(is_exit), "the record may be stale");
+
+    let answer = GroupNews::Answer { from: holder.node, parts: Vec::new(), more: false };
+    server.message(ServerRef::<GroupServer>::write_cast(&answer).unwrap());
+    server.run();
     let exits = server.take_effects().into_iter().filter_map(|effect| match effect {
         Effect::Act(ProcessAct::Exit { target, .. }) => Some(target),
         _ => None,
