@@ -73,6 +73,7 @@
 //! | respond to the queries for its broadcast stores and cost oracles, if it has any | each query times out | [`Action::Ask`](crate::Action::Ask) |
 //! | follow the discovery policy, if it discovers nodes | nodes that start together form several clusters | [`discovery`] |
 //! | announce a discovery when it creates one | peers under a partial view join more contacts than they need | [`Node::announce_discovery`](crate::Node::announce_discovery) |
+//! | say whether a discovery has untried contacts | the node publishes to nobody before its first lookup has returned | [`Node::expect_contacts`](crate::Node::expect_contacts) |
 //! | report which address has answered a dial, if it resolves host names | lanes dial a name that may lead to another node | [`Node::set_dialed_address`](crate::Node::set_dialed_address) |
 //! | pass notifications and discovery results to the readiness check, if it serves health probes | an isolated node receives traffic | [`readiness`] |
 //!
@@ -86,7 +87,7 @@
 //! | `on_processes_stopping`, `stop_serving` | Announce a shutdown, and its end. |
 //! | `receive_broadcasts`, `send_burst` | Process broadcasts in batches. |
 //! | `set_subscriber_state`, `set_subscriber_backlog` | Report full subscribers. |
-//! | `join_seed`, `cancel_join`, `announce_discovery`, `set_dialed_address` | Help to form a cluster. |
+//! | `join_seed`, `cancel_join`, `announce_discovery`, `expect_contacts`, `set_dialed_address` | Help to form a cluster. |
 //! | `encrypt`, `change_secrets`, `set_process_grace`, `enable_broadcast_batches`, `let_broadcasts_wait` | Configure the node. |
 //! | `hold_place` (hidden) | Keeps a call that waits for a session in order with other traffic. |
 //! | `hold_call`, `take_held_call` (hidden) | Keep a call that a starting node holds in order with held messages, if the driver has its own call table. |

@@ -56,6 +56,7 @@ impl Endpoint {
         self.discoveries.running.insert(id, discovery);
         self.node.announce_discovery(self.now, &mut self.out);
         self.run_to_completion();
+        self.report_untried_contacts();
         id
     }
 
@@ -79,6 +80,7 @@ impl Endpoint {
     pub fn end_discovery(&mut self, discovery: DiscoveryId) {
         self.discoveries.running.remove(&discovery);
         self.readiness.end_discovery(discovery);
+        self.report_untried_contacts();
     }
 
     /// Performs the steps that are due.
@@ -108,6 +110,15 @@ impl Endpoint {
                     self.end_discovery(discovery);
                 }
             }
+        }
+        self.report_untried_contacts();
+    }
+
+    fn report_untried_contacts(&mut self) {
+        if !self.node.has_joined() {
+            let has_any = self.discoveries.running.values().any(Discovery::has_untried_contacts);
+            self.node.expect_contacts(self.now, has_any, &mut self.out);
+            self.run_to_completion();
         }
     }
 }

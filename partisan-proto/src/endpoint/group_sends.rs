@@ -47,6 +47,8 @@ pub(super) struct GroupSends {
     offers: OrderedMap<Serial, Ticket>,
     /// The offers that may have new receipts.
     readable: Vec<Ticket>,
+    /// Whether the node was in its first join at the last poll.
+    is_joining: bool,
 }
 
 #[derive(Debug)]
@@ -170,6 +172,7 @@ impl Endpoint {
             self.complete_send_if_done(ticket);
         }
 
+        self.postpone_deadlines_while_joining();
         // Sends are ordered by deadline, so only the first needs checking.
         while let Some((&ticket, send)) = self.group_sends.all.first_key_value()
             && (send.deadline <= self.now || self.node.is_stopping())
@@ -178,6 +181,16 @@ impl Endpoint {
         }
 
         self.recheck();
+    }
+
+    /// Keeps the time of the node's first join from counting, because the recipients are not known during it.
+    fn postpone_deadlines_while_joining(&mut self) {
+        let sends = &mut self.group_sends;
+        let was_joining = core::mem::replace(&mut sends.is_joining, self.node.is_joining());
+        let is_due = sends.all.first_key_value().is_some_and(|(_, it)| it.deadline <= self.now);
+        if (sends.is_joining && is_due) || (was_joining && !sends.is_joining) {
+            sends.all.values_mut().for_each(|send| send.deadline = self.now + OFFER_PATIENCE);
+        }
     }
 
     /// Periodically checks whether the recipients of pending copies have left their group.

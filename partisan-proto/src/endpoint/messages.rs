@@ -89,6 +89,7 @@ impl Endpoint {
     /// # Errors
     /// The same as for [`Endpoint::send`]. `QueueFull` means that a whole cache
     /// (`broadcast.cache`) of earlier broadcasts has not reached all neighbors, or a local subscriber.
+    /// During the [first join](crate::Node::is_joining), the node accepts half a cache, and sends it afterward.
     pub fn broadcast(
         &mut self,
         now: Instant,

@@ -223,6 +223,8 @@ pub struct Endpoint {
     limits: Limits,
     entropy: Entropy,
     readiness: Readiness,
+    /// The requests of [`Endpoint::when_ready`].
+    ready_waiters: Vec<Ticket>,
     discoveries: Discoveries,
     last_ticket: u64,
 
@@ -327,6 +329,7 @@ impl Endpoint {
             limits,
             entropy,
             readiness,
+            ready_waiters: Vec::new(),
             discoveries: Discoveries::default(),
             last_ticket: 0,
             io: VecDeque::new(),
@@ -404,6 +407,10 @@ impl Endpoint {
             self.group_sends.wake_at(),
             self.requests.wake_at(),
             self.usage.wake_at(),
+            self.ready_waiters
+                .first()
+                .and_then(|_| self.node.votes_from())
+                .filter(|at| *at > self.now),
         ];
 
         let admission_deadlines =
@@ -468,6 +475,28 @@ impl Endpoint {
     /// [`NotReady`].
     pub fn check_ready(&self, now: Instant) -> Result<(), NotReady> {
         self.readiness.check_ready(&self.node, now)
+    }
+
+    /// Returns a request that completes as soon as [`Endpoint::check_ready`] succeeds. It fails with
+    /// [`CommandError::Stopping`] if the node begins to shut down first.
+    pub fn when_ready(&mut self, now: Instant) -> RequestHandle<()> {
+        self.set_time(now);
+        let handle = self.new_handle(None);
+        self.ready_waiters.push(handle.ticket());
+        self.complete_if_ready();
+        handle
+    }
+
+    fn complete_if_ready(&mut self) {
+        let result = match self.ready_waiters.first().map(|_| self.check_ready(self.now)) {
+            Some(Ok(())) => Ok(()),
+            Some(Err(NotReady::Stopping)) => Err(CommandError::Stopping),
+            _ => return,
+        };
+        for ticket in mem::take(&mut self.ready_waiters) {
+            let outcome = result.clone().map(|()| Box::new(()) as _);
+            self.complete(ticket, outcome.map_err(Into::into));
+        }
     }
 
     /// What needs attention although the node is ready: see [`Readiness::concerns`] and

@@ -309,8 +309,11 @@ impl Endpoint {
     pub(super) fn expire_requests(&mut self) {
         while let Some(&(at, number)) =
             self.requests.steps.first().filter(|(at, _)| *at <= self.now)
-            && let Some(timeout) = self.requests.end_step(number)
+            && let Some(mut timeout) = self.requests.end_step(number)
         {
+            if self.node.is_joining() {
+                timeout.restart();
+            }
             if !self.requests.begin_step(self.now, self.now.since(at), number, timeout) {
                 // If this fails, the call ends with its server, and its answer is ignored.
                 _ = self.act_as_caller(|cx| cx.abandon(number));

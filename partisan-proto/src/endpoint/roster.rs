@@ -35,8 +35,7 @@ impl Endpoint {
     /// # }
     /// ```
     pub fn roster(&mut self, now: Instant) -> RequestHandle<Vec<RosterEntry>> {
-        let is_seeking = self.readiness.is_seeking(&self.node);
-        self.request(now, Request::roster(self.node.config(), is_seeking))
+        self.request(now, Request::roster(self.node.config()))
     }
 
     /// Listens to the roster: first a [`RosterEvent::Joined`] for each current entry, then each

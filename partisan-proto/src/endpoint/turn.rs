@@ -110,7 +110,10 @@ impl Endpoint {
             Some(Io::Store(_)) => self.store.on_taken(),
             Some(_) => {}
             // The turn ends when no task is left.
-            None => self.turns.current = None,
+            None => {
+                self.turns.current = None;
+                self.complete_if_ready();
+            }
         }
         io
     }

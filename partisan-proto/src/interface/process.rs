@@ -357,6 +357,8 @@ pub enum ReachNews {
     /// The round trip to that node, if it exceeds 25 ms. Sent just before its [`Signal::NodeUp`], to a
     /// service that declares the need.
     Distant(NodeId, Duration),
+    /// The node's [first join](crate::Node::is_joining) is in progress, or has just ended.
+    Joining(bool),
 }
 
 impl ProcessAct {

@@ -47,6 +47,8 @@ pub struct Routes {
     awaited: SharedMap<AwaitedLane, Instant>,
     /// Whether this node's driver handles batches of broadcasts.
     pub(crate) has_broadcast_batches: bool,
+    /// See [`Node::is_joining`](crate::Node::is_joining).
+    pub(crate) is_joining: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -213,6 +215,7 @@ impl Routes {
     pub const fn new(fallback: bool) -> Self {
         Self {
             has_broadcast_batches: false,
+            is_joining: false,
             peers: SharedMap::new(),
             fallback: if fallback { Some(ChannelId::DEFAULT) } else { None },
             version: 0,

@@ -81,6 +81,8 @@ pub enum Timer {
     EndWait,
     /// Prove new secrets on the open connections, or close those for which no secret vouches.
     Secrets,
+    /// End the node's [first join](crate::Node::is_joining).
+    EndFirstJoin,
 }
 
 /// The timers for broadcasts.
@@ -120,7 +122,8 @@ impl Timer {
             Self::EndRound => 1 << 8,
             Self::Causal => 1 << 9,
             Self::EndWait => 1 << 10,
-            Self::Broadcast(timer) => 1 << (11 + timer as u32),
+            Self::EndFirstJoin => 1 << 11,
+            Self::Broadcast(timer) => 1 << (12 + timer as u32),
             _ => return None,
         })
     }

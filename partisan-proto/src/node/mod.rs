@@ -9,6 +9,7 @@ mod broadcasts;
 pub mod built_in;
 mod calls;
 mod departure;
+mod first_join;
 mod formation;
 mod log;
 mod on_demand;
@@ -26,6 +27,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 use core::panic::AssertUnwindSafe;
 
+use self::first_join::FirstJoin;
 use self::optional::{Optional, OptionalComponents};
 use self::parts::Parts;
 use self::transport::NodeTransport;
@@ -68,6 +70,7 @@ pub struct Node {
     questions: QuestionId,
     broadcast: Broadcasts,
     optional: Optional,
+    first_join: FirstJoin,
     /// The incarnation in the snapshot that the node started with; `NONE` without one.
     previous_run: Incarnation,
     names: NodeNames,
@@ -109,6 +112,7 @@ impl Node {
             manager,
             broadcast: Broadcasts::new(&seed),
             optional: Optional::new(incarnation),
+            first_join: FirstJoin::default(),
             previous_run,
             names: NodeNames::default(),
             supervisor_seed: Random::fork(&seed, "supervisors").next_u64(),
@@ -226,9 +230,9 @@ impl Node {
         step: impl FnOnce(&mut Parts<'_>, &mut Context<'_>),
     ) {
         let Self { now, config, me, timers, routes, neighbors, questions, .. } = self;
-        let Self { connections, manager, broadcast, optional, names, .. } = self;
+        let Self { connections, manager, broadcast, optional, first_join, names, .. } = self;
         let transport = NodeTransport { connections, manager: manager.as_mut() };
-        let mut parts = Parts { transport, broadcast, optional };
+        let mut parts = Parts { transport, broadcast, optional, first_join };
 
         let now = *now;
         let actions = &mut out.actions;
@@ -259,6 +263,9 @@ impl Node {
         // Handling an address broadcast may record further changes, so finish the step again.
         if cx.config.on_demand.enabled && parts.take_address_broadcasts(&mut cx, first_action) {
             parts.finish(&mut cx);
+        }
+        if !parts.first_join.is_over() {
+            parts.update_first_join(&mut cx, first_action);
         }
 
         if is_enabled() {
@@ -553,6 +560,7 @@ impl Node {
             timer.hash(&mut hasher);
         }
         self.neighbors.hash(&mut hasher);
+        self.is_joining().hash(&mut hasher);
         hasher.write_u64(self.manager.fingerprint());
 
         self.optional.inspect(self.me.instance.node, &self.config, |parts| {

@@ -229,7 +229,7 @@ impl Users for Optional {
 impl Parts<'_> {
     /// Handles a change that concerns sessions on demand.
     pub(super) fn on_demand(&mut self, cx: &mut Context<'_>, step: &Step) {
-        let Self { transport, broadcast, optional } = self;
+        let Self { transport, broadcast, optional, .. } = self;
         match step {
             Step::SessionRequested { connection, is_for_leases, can_relay } => {
                 transport.connections.on_demand_request(

@@ -2,6 +2,7 @@
 
 use alloc::format;
 
+use super::first_join::FirstJoin;
 use super::optional::Optional;
 use super::process_host::HOST_TICKET;
 use super::transport::NodeTransport;
@@ -30,6 +31,7 @@ pub(super) struct Parts<'a> {
     pub(super) transport: NodeTransport<'a>,
     pub(super) broadcast: &'a mut Broadcasts,
     pub(super) optional: &'a mut Optional,
+    pub(super) first_join: &'a mut FirstJoin,
 }
 
 impl Parts<'_> {
@@ -63,6 +65,7 @@ impl Parts<'_> {
         self.transport.connections.on_change(cx, change);
         self.transport.manager.change(cx, change);
         self.broadcast.on_change(cx, change);
+        self.first_join.on_change(change);
         // Only a relay request needs the optional components. Fresh ones ignore other changes.
         let optional = match change {
             Change::Relay(_) => Some(self.optional.get_or_create(cx)),
@@ -185,7 +188,7 @@ impl Parts<'_> {
             false => Some(frame),
         };
         let Some(frame) = frame else { return };
-        let Self { transport, broadcast, optional } = self;
+        let Self { transport, broadcast, optional, .. } = self;
 
         match frame {
             Frame::Control(message) => self.on_control_message(cx, peer, message),
@@ -577,6 +580,8 @@ impl Parts<'_> {
             Timer::WantSessions if cx.config.on_demand.enabled => self.want_sessions(cx),
             // Without sessions on demand, this timer only checks that the voters are known.
             Timer::WantSessions => self.optional.processes(cx).warn_if_voter_unknown(cx),
+            // The end of each step checks the first join.
+            Timer::EndFirstJoin => {}
             Timer::HandOver => self.continue_departure(cx),
             Timer::Request(_) => self.calls(cx, |calls| calls.on_timer()),
         }

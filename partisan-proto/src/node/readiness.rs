@@ -205,13 +205,6 @@ impl Readiness {
         }
     }
 
-    /// Whether the node is still bootstrapping: it has never had a session, and is looking for a
-    /// cluster that is not in its member list.
-    #[must_use]
-    pub fn is_seeking(&self, node: &Node) -> bool {
-        !self.has_met_peer && self.expects_unlisted_peers(node)
-    }
-
     /// Whether anything other than the member list suggests that other nodes exist.
     fn expects_unlisted_peers(&self, node: &Node) -> bool {
         let is_settled = |finding| matches!(finding, &Some(Finding::OnlyItself | Finding::Known));
@@ -294,13 +287,11 @@ mod tests {
         let (node, mut readiness) = start();
         let discovery = readiness.begin_discovery();
         readiness.on_finding(discovery, failed());
-        assert!(readiness.is_seeking(&node));
 
         let instance = node.instance();
         let spec = Arc::clone(node.spec());
         readiness.on_notification(&node, &Notification::NodeUp { instance, spec, epoch: Epoch(1) });
         assert_eq!(readiness.check_ready(&node, Instant::ZERO), Ok(()));
-        assert!(!readiness.is_seeking(&node));
         assert!(readiness.check_company(&node).is_err(), "it has no session at present");
 
         readiness.end_discovery(discovery);

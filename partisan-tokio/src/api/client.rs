@@ -28,6 +28,9 @@ impl Node {
 
         // Yield to the servers, in case the caller loops on requests that complete without waiting.
         coop::consume_budget().await;
+        if self.driver.first_join.must_wait() && request.needs_cluster() {
+            self.driver.first_join.wait().await;
+        }
 
         // Fast path: answer a group query from the local server's shared state, without a call.
         if request.needs_turn()

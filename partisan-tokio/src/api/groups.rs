@@ -15,7 +15,7 @@ use partisan_proto::processes::behaviour::{GenServer, ServerProcess, ServerRef};
 use partisan_proto::processes::client::{self, GlobalName, Request, ServiceError};
 use partisan_proto::processes::groups::{
     GroupChange, GroupCounts, GroupServer, MAX_JOINED, MAX_VALUE_BYTES, MAX_WAITING, MemberChange,
-    NAME_PATIENCE, ValueError,
+    ValueError,
 };
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CallError, Failure, NameError, Target, read_whole};
@@ -31,7 +31,6 @@ use super::pubsub::{Backend, PubSub};
 use crate::behaviour::ServerStartError;
 use crate::calls::RequestError;
 use crate::driver::services::Slot;
-use crate::membership::View;
 use crate::process::{Process, SpawnOptions};
 use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
@@ -160,15 +159,13 @@ impl Node {
     /// (`global:register_name/2`). Two nodes can register the same name concurrently. One of the
     /// processes is then soon asked to exit: see [`partisan_proto::processes::groups`].
     ///
-    /// A node that has just started or joined first synchronizes the names with its cluster. It
-    /// waits up to [`NAME_PATIENCE`] for unresponsive peers, or 1.5 times that at a high latency,
-    /// and for as long as new pages of names and members keep arriving. A node that is still
-    /// looking for its cluster first waits up to [`NAME_PATIENCE`] for a session.
+    /// A node that has just started first [meets its cluster](crate::manual::membership#the-first-join). It then
+    /// waits until each connected node has sent its names, is known to run no group server, or is down. If
+    /// a connected node stays silent for a minute, the request times out.
     ///
     /// # Cancel safety
-    /// If the future is dropped while the node waits for its first session, nothing is registered.
-    /// If it is dropped later, the name may be registered, and [`Node::unregister_in_cluster`]
-    /// frees it.
+    /// If the future is dropped during that wait, nothing is registered. If it is dropped later, the name may
+    /// be registered, and [`Node::unregister_in_cluster`] frees it.
     ///
     /// # Errors
     /// [`GroupError::Taken`] if this node knows another process with the name; others of
@@ -181,18 +178,7 @@ impl Node {
     ) -> Result<(), GroupError> {
         let request = GlobalName::new(name)?.register(process);
         self.start_groups().await?;
-        self.await_cluster().await;
         self.call_groups(request).await
-    }
-
-    /// If the node is still looking for its cluster, waits for its first session.
-    async fn await_cluster(&self) {
-        let has_peer = |view: &View| view.routes().peers().next().is_some();
-        let is_seeking = self.status(Vec::new()).await.is_ok_and(|status| status.is_seeking);
-        if is_seeking && self.wait_until(NAME_PATIENCE, has_peer).await.is_ok() {
-            // A barrier: the event loop replies only after it has notified the group server.
-            _ = self.joins().await;
-        }
     }
 
     /// Unregisters the cluster name of a local process (`global:unregister_name/1`). This may take
@@ -210,8 +196,8 @@ impl Node {
         self.call_groups(request).await
     }
 
-    /// The process with this cluster name (`global:whereis_name/1`), as far as this node knows. On a
-    /// node that has just joined, this waits for as long as new pages of names keep arriving.
+    /// The process with this cluster name (`global:whereis_name/1`), as far as this node knows. It waits
+    /// as [`Node::register_in_cluster`] does.
     ///
     /// # Errors
     /// [`GroupError`].

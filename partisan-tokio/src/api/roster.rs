@@ -50,8 +50,7 @@ impl Node {
     #[doc(alias("live nodes", "all members", "memberlist"))]
     pub async fn roster(&self) -> Result<Vec<RosterEntry>, GroupError> {
         self.start_roster().await?;
-        let is_seeking = self.status(Vec::new()).await.is_ok_and(|status| status.is_seeking);
-        self.call_groups(Request::roster(self.config(), is_seeking)).await
+        self.call_groups(Request::roster(self.config())).await
     }
 
     /// Follows the [roster](Node::roster): first a [`RosterEvent::Joined`] for each current entry,

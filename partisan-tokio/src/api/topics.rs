@@ -214,6 +214,7 @@ impl<T> Topic<T> {
     /// may wait in a [buffer](partisan_proto::processes::topics#slow-and-dead-nodes) after this has
     /// returned.
     ///
+    /// A node that has just started first [meets its cluster](crate::manual::membership#the-first-join).
     /// A node that has just started to use topics, or has been isolated, first fetches the
     /// subscriptions of the connected nodes. It waits at most 3 s for that, and 0.7 s for a node
     /// that does not reply. All these timeouts grow with the round-trip time.
@@ -239,6 +240,9 @@ impl<T> Topic<T> {
         };
 
         node.budget.spend().await;
+        if node.driver.first_join.must_wait() {
+            node.driver.first_join.wait().await;
+        }
         // Try the lock first. Always awaiting it would yield to other tasks so often that
         // connections would write only small batches.
         let mut draft = match self.turn.draft.try_lock() {
@@ -505,6 +509,9 @@ fn subscribe(
 /// Calls the topic server of a node.
 fn call_topic_server(node: &Node, call: TopicCall) -> Boxed<'_, Result<(), TopicError>> {
     Boxed::new(async move {
+        if !matches!(call, TopicCall::Unsubscribe(..)) {
+            node.driver.first_join.wait().await;
+        }
         let server = node.server::<TopicServer>(TopicServer::on(node.id()));
         let result = server.call_untraced(&call, REQUEST_PATIENCE.into()).await?.into_result();
         Ok(result

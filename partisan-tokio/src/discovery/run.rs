@@ -21,6 +21,7 @@ use super::{Discover, DiscoveryError, Found};
 use crate::driver::Driver;
 use crate::driver::event_loop::LoopRequest;
 use crate::driver::events::{EventStream, NodeEvent};
+use crate::driver::first_join::ContactSource;
 use crate::driver::view::Published;
 use crate::io::TaskKind;
 use crate::types::panics::{catch, caught};
@@ -63,6 +64,8 @@ pub(crate) struct Task {
     lookup: Lookup,
     replies: Vec<(JoinId, oneshot::Receiver<Reply>)>,
     events: EventStream,
+    /// `None` once each contact has been tried.
+    source: Option<ContactSource>,
     driver: Arc<Driver>,
 }
 
@@ -111,6 +114,7 @@ impl Task {
             lookup: Fuse::terminated(),
             replies: Vec::new(),
             events,
+            source: Some(ContactSource::new(&driver)),
             driver,
         }
     }
@@ -192,6 +196,11 @@ impl Task {
 
         // Stop waiting for the replies to joins that the policy has abandoned.
         self.replies.retain(|(id, _)| self.policy.is_joining(*id));
+        if self.source.is_some() && !self.policy.has_untried_contacts() {
+            // A barrier: the node must have the last contact before it learns that none follows.
+            self.driver.ask_loop(LoopRequest::Calls).await;
+            self.source = None;
+        }
     }
 
     async fn join(&mut self, id: JoinId, command: Command) {
@@ -217,7 +226,9 @@ impl Task {
     fn report(&mut self, finding: Finding) {
         let Some(id) = self.id else { return };
         let Finding::Failed(error) = finding else {
-            return self.driver.readiness.lock().on_finding(id, finding);
+            self.driver.readiness.lock().on_finding(id, finding);
+            // The node may be ready now.
+            return self.driver.operations.wake();
         };
 
         let provider = self.name.clone();
@@ -232,6 +243,7 @@ impl Drop for Task {
     fn drop(&mut self) {
         if let Some(id) = self.id {
             self.driver.readiness.lock().end_discovery(id);
+            self.driver.operations.wake();
         }
     }
 }

@@ -133,6 +133,8 @@ pub(crate) enum LoopRequest {
     /// A join command for a contact from the settings or from discovery.
     JoinSeed(Command, Reply),
     AnnounceDiscovery(oneshot::Sender<()>),
+    /// Replies once the node is ready. The sender is dropped if the node begins to stop.
+    AwaitReady(oneshot::Sender<()>),
     /// Shut down gracefully, and leave the cluster just before the goodbye message.
     Retire(Reply),
     Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
@@ -225,6 +227,9 @@ pub(crate) struct EventLoop {
     /// The usage of the queues that have no limit for one turn: the operations, the actions and what
     /// they leave behind.
     pub(super) usage: TimedUsage,
+    /// Whether the handles know that the first join is over.
+    pub(super) has_joined: bool,
+    pub(super) ready_waiters: Vec<oneshot::Sender<()>>,
     /// Whether another [vital](super::death) task has panicked.
     pub(super) must_abort: bool,
 }
@@ -269,6 +274,8 @@ impl EventLoop {
             ended: Vec::new(),
             sweep_calls_at: Instant::ZERO,
             usage: TimedUsage::default(),
+            has_joined: false,
+            ready_waiters: Vec::new(),
             must_abort: false,
         }
     }
@@ -373,6 +380,7 @@ impl EventLoop {
             .chain(self.processes.stops_at())
             .chain(self.driver.calls.wake_at())
             .chain(self.usage.wake_at())
+            .chain(self.may_be_ready_at())
             .min()?;
         self.driver.steady.origin().checked_add(at.since(Instant::ZERO))
     }
@@ -390,6 +398,7 @@ impl EventLoop {
             self.on_operation(operation);
         }
         self.send_burst();
+        self.report_contact_sources();
         self.want_sessions();
         for event in work.events.drain(..) {
             self.on_event(event, &mut handled);
@@ -418,6 +427,7 @@ impl EventLoop {
         self.reservations.clear();
         handled.notify();
         self.publish_pace();
+        self.wake_if_ready();
         if self.usage.must_shrink(self.now) {
             self.shrink(work);
         }
@@ -465,6 +475,7 @@ impl EventLoop {
                 self.core.announce_discovery(self.now, &mut self.out);
                 _ = reply.send(());
             }
+            LoopRequest::AwaitReady(reply) => self.ready_waiters.push(reply),
             LoopRequest::CancelJoin(address, reply) => {
                 _ = reply.send(self.core.cancel_join(self.now, &address, &mut self.out));
             }
@@ -665,6 +676,7 @@ impl Drop for EventLoop {
 
         self.driver.has_stopped.store(true, Ordering::Release);
         self.driver.stopped.send_replace(true);
+        self.driver.first_join.on_stopped();
         self.driver.version.send_modify(|version| *version += 1);
         self.message_tickets.clear();
         self.tickets.clear();

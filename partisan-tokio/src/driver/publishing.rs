@@ -30,6 +30,7 @@ impl EventLoop {
 
     /// Publishes the changes of the core to handles and senders.
     pub(super) fn publish(&mut self) {
+        self.publish_first_join();
         let actions = &self.out.actions;
         let needs_all_members = self.instance != self.core.instance()
             || actions.iter().any(|action| self.may_change_members(action));

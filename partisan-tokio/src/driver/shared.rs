@@ -30,6 +30,7 @@ use crate::driver::calls::{CallTables, Spans};
 use crate::driver::death::Death;
 use crate::driver::event_loop::{LoopEvent, LoopQueues, LoopRequest};
 use crate::driver::events::{EventStream, NodeEvent};
+use crate::driver::first_join::FirstJoin;
 use crate::driver::messaging::interception::Interception;
 use crate::driver::messaging::mailboxes::Mailboxes;
 use crate::driver::names::Names;
@@ -232,6 +233,7 @@ pub(crate) struct Driver {
     pub(crate) protocol_counters: Mutex<Counters>,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) readiness: Mutex<Readiness>,
+    pub(crate) first_join: FirstJoin,
     /// Each [`ReadyGuard`](crate::operations::ReadyGuard) holds a clone.
     pub(crate) ready_guards: Arc<()>,
 
@@ -292,8 +294,7 @@ impl Driver {
         core: &partisan_proto::Node,
         prepared: Prepared,
     ) -> (Arc<Self>, mpsc::Sender<LoopRequest>, LoopQueues) {
-        let Prepared { limits, machine, disk, tls, readiness, recovered, state_dir, claim, bound } =
-            prepared;
+        let Prepared { limits, machine, disk, tls, recovered, state_dir, claim, .. } = prepared;
         let room = Arc::new(Semaphore::new(limits.loop_bytes));
         let send_gate = SendGate::default();
         let (queues, events, requests, sender) = LoopQueues::open(&send_gate);
@@ -333,7 +334,8 @@ impl Driver {
             counters: DriverCounters::default(),
             protocol_counters: Mutex::new(Counters::default()),
             traffic: Arc::default(),
-            readiness: Mutex::new(readiness),
+            readiness: Mutex::new(prepared.readiness),
+            first_join: FirstJoin::new(core),
             ready_guards: Arc::default(),
             canceled_spawns: CanceledSpawns::default(),
             keyed_limits: AssertUnwindSafe::default(),
@@ -349,7 +351,7 @@ impl Driver {
             node_names: core.names(),
             state_dir,
             claim,
-            bound,
+            bound: prepared.bound,
             store_status: Arc::default(),
             fence_worker: FileWorker::default(),
             subscribers: Mutex::new(Some(broadcast::Sender::new(limits.event_queue))),

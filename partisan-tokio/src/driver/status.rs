@@ -19,8 +19,6 @@ pub(crate) struct Status {
     pub(crate) ready: Result<(), NotReady>,
     pub(crate) company: Result<(), NotReady>,
     pub(crate) leases: Option<LeaseStatus>,
-    /// Whether the node is still looking for its first peer.
-    pub(crate) is_seeking: bool,
     pub(crate) broadcasts: BroadcastFlow,
 }
 
@@ -40,7 +38,6 @@ impl Status {
             ready: readiness.check_ready(core, now),
             company: readiness.check_company(core),
             leases: core.lease_status().cloned(),
-            is_seeking: readiness.is_seeking(core),
             broadcasts: core.broadcast_flow(),
         }
     }

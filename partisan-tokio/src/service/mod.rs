@@ -38,6 +38,7 @@ use crate::api::leases::Leases;
 use crate::api::simulated::Terminable;
 use crate::config::discovery::DiscoveryConfig;
 use crate::driver::events::EventStream;
+use crate::driver::first_join::ContactSource;
 use crate::io::TaskKind;
 use crate::telemetry::ReadyGuard;
 use crate::types::boxed::Boxed;
@@ -317,6 +318,7 @@ impl Service {
             () = stop_signal(&mut signals) => return Err(ServiceError::Interrupted),
         };
         let starting = Some(node.delay_ready());
+        let contacts = (!plan.join.is_empty()).then(|| ContactSource::new(&node.driver));
         let started = on_start(&node, events);
 
         let host = Host::new(node.clone(), operator);
@@ -327,6 +329,8 @@ impl Service {
                 return Err(error);
             }
         };
+
+        drop(contacts);
 
         let warnings = plan.warnings.clone();
         let http_addresses = components.http_addresses().to_vec();

@@ -1,6 +1,6 @@
 //! Health, readiness and liveness checks.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use partisan_proto::driver::readiness::NotReady;
@@ -10,6 +10,8 @@ use thiserror::Error;
 
 use super::sample::Sample;
 use crate::api::Node;
+use crate::driver::Driver;
+use crate::driver::event_loop::LoopRequest;
 use crate::driver::status::Status;
 use crate::io::tls::UNCOVERED;
 
@@ -82,7 +84,15 @@ impl HealthError {
 #[derive(Debug)]
 #[must_use = "the node may be ready as soon as this is dropped"]
 pub struct ReadyGuard {
-    _count: Arc<()>,
+    count: Option<Arc<()>>,
+    driver: Weak<Driver>,
+}
+
+impl Drop for ReadyGuard {
+    fn drop(&mut self) {
+        self.count = None;
+        self.driver.upgrade().inspect(|driver| driver.operations.wake());
+    }
 }
 
 /// # Health
@@ -117,6 +127,21 @@ impl Node {
         Sample::take(self).await.ready()
     }
 
+    /// Waits until the node is [ready](Node::ready). The node of a `Service` is not ready before `Service::run`,
+    /// so call this in the work that you pass to `run_with`, or in another task.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    ///
+    /// # Errors
+    /// [`HealthError::Stopped`] as soon as the node begins to stop. After `timeout`, the reason why it is not ready.
+    pub async fn wait_until_ready(&self, timeout: Duration) -> Result<(), HealthError> {
+        match tokio::time::timeout(timeout, self.driver.ask_loop(LoopRequest::AwaitReady)).await {
+            Ok(reply) => reply.ok_or(HealthError::Stopped),
+            Err(_) => self.ready().await,
+        }
+    }
+
     /// The liveness check: whether the node's event loop responds within a second. A restart may
     /// help if this keeps failing.
     ///
@@ -130,7 +155,8 @@ impl Node {
     /// contacts or discovery is a cluster of one, and therefore ready. So take a guard before
     /// probes can reach the node, and drop it after [`Node::join`] or [`Node::discover`].
     pub fn delay_ready(&self) -> ReadyGuard {
-        ReadyGuard { _count: Arc::clone(&self.driver.ready_guards) }
+        let count = Some(Arc::clone(&self.driver.ready_guards));
+        ReadyGuard { count, driver: Arc::downgrade(&self.driver) }
     }
 }
 

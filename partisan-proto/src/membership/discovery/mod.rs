@@ -6,6 +6,7 @@
 //! - call [`Node::announce_discovery`](crate::Node::announce_discovery) when it creates one;
 //! - call [`Discovery::poll`] at the time given by [`Discovery::wake_at`], and perform the returned
 //!   [`Step`]s;
+//! - pass [`Discovery::has_untried_contacts`] to the node, until that has joined;
 //! - complete each lookup with [`Discovery::on_found`] or [`Discovery::on_failure`];
 //! - pass the reply to each join command to [`Discovery::on_reply`];
 //! - pass every notification from the node to [`Discovery::on_notification`].
@@ -354,6 +355,14 @@ impl Discovery {
             self.is_failure_reported = false;
             self.check_at = now;
         }
+    }
+
+    /// Whether the first lookup is pending, or has returned a contact whose first join has not begun. Pass
+    /// that to [`Node::expect_contacts`](crate::Node::expect_contacts), after the steps of each poll.
+    #[must_use]
+    pub fn has_untried_contacts(&self) -> bool {
+        matches!(self.stage, Stage::Seeking | Stage::Joined)
+            && self.contacts.as_ref().map_or_else(|| !self.has_failed(), Contacts::has_untried)
     }
 
     /// Whether the last lookup has failed.

@@ -303,6 +303,11 @@ impl Broadcasts {
             .unwrap_or(Err(CommandError::Stopping))
     }
 
+    /// Tells refused senders to retry, if the cause outside this component has ended.
+    pub(crate) fn wake_senders(&mut self, cx: &mut Context<'_>) {
+        self.step(cx, |_, _| {});
+    }
+
     /// Returns whether the next broadcasts should be sent singly, in a burst, or after a wait.
     pub(crate) fn pace(
         &self,

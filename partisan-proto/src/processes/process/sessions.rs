@@ -191,6 +191,7 @@ impl Processes {
             (has_changing_neighbors, ReachNews::NeighborsChange),
             (is_on_demand, ReachNews::OnDemand),
             (!manager.is_full_mesh(), ReachNews::NoMesh),
+            (cx.routes.is_joining, ReachNews::Joining(true)),
             (cx.config.roster, ReachNews::Roster),
             (max_topics > ProcessConfig::DEFAULT_MAX_TOPICS, ReachNews::MaxTopics(max_topics)),
             (is_star_server(cx, &cx.me.spec), ReachNews::StarServer(cx.me.instance.node)),

@@ -13,8 +13,8 @@ use crate::services::groups::{
 };
 use crate::types::{ChannelId, Duration, NameError, NodeId, ProcessId, ProcessName, read_whole};
 
-/// The timeout of a request about a cluster name. The server decides how long it waits: a few seconds for silent
-/// peers, and otherwise as long as the pages of the directory keep arriving.
+/// The timeout of a request about a cluster name. The server decides how long it waits: a minute for a silent
+/// peer, and otherwise as long as the pages of the directory keep arriving.
 const NAME_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// A [group](crate::processes::groups) of processes that all nodes know.

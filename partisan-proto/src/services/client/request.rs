@@ -174,6 +174,23 @@ impl<T> Request<T> {
         matches!(self.call, Ok(Call::Group(_) | Call::Member(_)))
     }
 
+    /// Whether the outcome depends on other nodes' groups or names, so that the group server holds the request
+    /// back during the node's [first join](crate::Node::is_joining).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn needs_cluster(&self) -> bool {
+        use GroupCall::{Groups, Processes, Register, Unregister, Whereis};
+        use MemberRequest::{Follow, Join, Unfollow};
+        match &self.call {
+            Ok(Call::Group(call)) => {
+                matches!(call, Groups | Processes(_) | Register(..) | Unregister(..) | Whereis(_))
+            }
+            Ok(Call::Member(request)) => !matches!(request, Join(..) | Follow(..) | Unfollow(..)),
+            Ok(Call::BeforeRegister(..) | Call::Roster(RosterCall::Read)) => true,
+            _ => false,
+        }
+    }
+
     /// Whether the request is a first pick, which [`Request::read_from`] can answer only after
     /// [`Request::take_turn_in`].
     #[doc(hidden)]
@@ -407,6 +424,7 @@ impl Call {
             Reply::Group(G::Taken(other)) | Reply::Lease(L::Taken(other)) => {
                 return self.process().is_some().then_some(ServiceError::Taken(*other));
             }
+            Reply::Group(G::TimedOut) => CallError::Timeout.into(),
             Reply::Member(M::ValuesFull) => ServiceError::ValuesFull,
             Reply::Lease(L::OtherOptions(node)) => ServiceError::OtherOptions(*node),
             Reply::Lease(L::Unavailable) | Reply::Fence(None) => {

@@ -10,11 +10,10 @@ use crate::services::groups::{NAME_PATIENCE, RosterCall, RosterEntry, RosterEven
 use crate::types::ProcessId;
 
 impl Request<Vec<RosterEntry>> {
-    /// Reads the roster of a node with this configuration; for drivers. `is_seeking` comes from
-    /// [`Readiness::is_seeking`](crate::driver::readiness::Readiness::is_seeking).
+    /// Reads the roster of a node with this configuration; for drivers.
     #[doc(hidden)]
-    pub fn roster(config: &Config, is_seeking: bool) -> Self {
-        let call = check(config).map(|()| Call::Roster(RosterCall::Read { is_seeking }));
+    pub fn roster(config: &Config) -> Self {
+        let call = check(config).map(|()| Call::Roster(RosterCall::Read));
         Self::new(call, NAME_PATIENCE * 3, |_, reply| match reply {
             Reply::Roster(entries) => Some(Ok(entries)),
             _ => None,

@@ -15,12 +15,18 @@ const STEP: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct RunningTimeout {
+    total: Duration,
     left: Duration,
 }
 
 impl RunningTimeout {
     pub(super) const fn new(timeout: Duration) -> Self {
-        Self { left: timeout }
+        Self { total: timeout, left: timeout }
+    }
+
+    /// Discards the time so far, because the node's first join has held the request back.
+    pub(crate) const fn restart(&mut self) {
+        self.left = self.total;
     }
 
     /// How long to wait next, from now, if the last step ended `late` ago. `None` if the call has timed out.

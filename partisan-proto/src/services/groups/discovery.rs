@@ -53,6 +53,14 @@ impl GroupServer {
         match news {
             ReachNews::NeighborsChange => self.topology.has_neighbor_churn = true,
             ReachNews::NoMesh => self.topology.is_partial = true,
+            ReachNews::Joining(true) => {
+                self.topology.is_joining = true;
+                self.replicate(cx, replication::Input::CatchUp);
+            }
+            ReachNews::Joining(false) => {
+                self.topology.is_joining = false;
+                self.start_fetch_timeout(cx);
+            }
             ReachNews::Roster => self.begin_roster(cx),
             ReachNews::StarServer(node) => self.on_star_server(cx, node),
             ReachNews::ClientBackoff(backoff) => self.roll_call.await_clients(cx.now() + backoff),

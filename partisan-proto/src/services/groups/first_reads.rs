@@ -1,8 +1,8 @@
 //! Holds back the reads of a new server until it has fetched the groups of its cluster.
 //!
 //! A node starts its server when it first uses a group, so without this wait its first read would
-//! always be empty. The wait happens once, when the server first has a peer, and not again after a
-//! network partition.
+//! always be empty. The wait happens once, when the node joins or the server first has a peer, and not
+//! again after a network partition.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -41,7 +41,9 @@ impl GroupServer {
     pub(in crate::services) fn is_fetching(&self) -> bool {
         let lacks_values = || self.replication.lacks_values(&self.records, &self.values);
         !self.first_reads.is_over
-            && (self.replication.awaits_records(&self.topology) || lacks_values())
+            && (self.topology.is_joining
+                || self.replication.awaits_records(&self.topology)
+                || lacks_values())
     }
 
     /// Whether the signal of the node's first session is still in the server's mailbox. A driver that
@@ -52,18 +54,29 @@ impl GroupServer {
         !self.first_reads.has_had_peer && has_peer()
     }
 
-    /// Starts the timeout of the first synchronization, when the first session begins.
+    /// Notes that a session has begun.
     pub(super) fn begin_fetching(&mut self, cx: &mut ActorContext<'_>) {
         if !mem::replace(&mut self.first_reads.has_had_peer, true) {
+            self.start_fetch_timeout(cx);
+        }
+    }
+
+    /// Starts the timeout of the first synchronization, if the node has both joined and had a peer.
+    pub(super) fn start_fetch_timeout(&mut self, cx: &mut ActorContext<'_>) {
+        if self.first_reads.has_had_peer && !self.topology.is_joining {
             self.schedule(cx, catch_up_timeout(cx.rtt()), Task::EndFetching);
         }
     }
 
-    /// Defers a read. If too many wait, all are answered from the records that have arrived.
+    /// Defers a read, or refuses it if too many wait.
     pub(super) fn defer_read(&mut self, cx: &mut ActorContext<'_>, read: Read) {
-        self.first_reads.waiting.push(read);
-        self.first_reads.is_over |= self.first_reads.waiting.len() > MAX_WAITING;
-        self.resume_reads(cx);
+        match read {
+            _ if self.first_reads.waiting.len() < MAX_WAITING => {
+                self.first_reads.waiting.push(read)
+            }
+            Read::Group(_, caller) => caller.reply(cx, &GroupReply::Full),
+            Read::Member(_, caller) => caller.reply(cx, &MemberReply::Full),
+        }
     }
 
     /// Answers the deferred reads, once there is nothing left to wait for.

@@ -110,6 +110,10 @@
 //! repeated page does neither. For up to a minute, the requests also wait for a further page that may be
 //! queued behind broadcasts. A peer whose first page takes longer than the timeout counts as silent.
 //!
+//! A server's first catch-up is stricter, because it knows no names at all. It lasts through the node's
+//! [first join](crate::Node::is_joining), and skips no connected peer that may run a group server. If one
+//! stays silent for a minute, the requests get [`GroupReply::TimedOut`].
+//!
 //! **No name is reserved.** The library's own groups and cluster names never collide with the
 //! application's, even if they have the same text. [`ProcessName::escape`] turns any text into a
 //! valid name.
@@ -124,9 +128,8 @@
 //!
 //! # Names, and limits on each node
 //!
-//! - **A new or reconnected node catches up first**, before it answers about names. It waits 3 s for
-//!   silent peers (4.5 s at a high latency), and longer while new pages arrive. A request about a name
-//!   times out after an hour.
+//! - **A new or reconnected node catches up first**, before it answers about names. A request about a name
+//!   times out after an hour, even if pages keep arriving.
 //! - **A group's name** is any text of at most 255 bytes. `Group::name` and `Node::groups` may show
 //!   it escaped, which `ProcessName::unescape` reverses.
 //! - **Limits.** A node has at most 1,048,576 group memberships and names, as many watches, and
@@ -292,6 +295,7 @@ impl GroupCall {
 
 /// The reply of a group server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum GroupReply {
     /// The request was carried out.
     Done,
@@ -307,6 +311,8 @@ pub enum GroupReply {
     Taken(ProcessId),
     /// No process has the name.
     Free,
+    /// It is not known whether the name is free, because a connected node has not sent its names for a minute.
+    TimedOut,
 }
 
 /// A change of a group.

@@ -8,7 +8,7 @@ use super::exchange::Task;
 use super::replication::{Context, Input, Output, Request, Route, Update};
 use super::roster::ROSTER_GROUP;
 use super::values::Member;
-use super::{GroupServer, RecordPart, detector};
+use super::{GroupCall, GroupReply, GroupServer, RecordPart, detector};
 use crate::processes::ActorContext;
 use crate::types::NodeId;
 
@@ -104,6 +104,7 @@ impl GroupServer {
                 Output::Apply(part) => self.apply(cx, part),
                 Output::ValuesChanged(members) => self.on_values_changed(&members),
                 Output::CaughtUp => self.serve_waiting_names(cx),
+                Output::NamesOverdue => self.fail_waiting_names(cx),
                 Output::Warn(report) => cx.report(report),
             }
         }
@@ -115,6 +116,17 @@ impl GroupServer {
                 Some(roster) if group.as_str() == ROSTER_GROUP => roster.on_change(process.node),
                 _ => self.followers.on_new_value(member),
             }
+        }
+    }
+
+    /// Fails the registrations and lookups that wait. An unregistration needs no other node's names.
+    fn fail_waiting_names(&mut self, cx: &mut ActorContext<'_>) {
+        for (call, caller) in mem::take(&mut self.waiting_names) {
+            let reply = match call {
+                GroupCall::Unregister(..) => self.serve(cx, call),
+                _ => GroupReply::TimedOut,
+            };
+            caller.reply(cx, &reply);
         }
     }
 

@@ -586,7 +586,7 @@ impl GenServer for GroupServer {
             return CallResult::later();
         }
 
-        let must_wait = self.replication.is_catching_up()
+        let must_wait = self.replication.awaits_names()
             && match &call {
                 // During the catch-up, a name that looks free may have a holder on another node.
                 GroupCall::Register(name, _) | GroupCall::Whereis(name) => {

@@ -23,6 +23,8 @@ pub(super) struct Topology {
     pub(super) has_neighbor_churn: bool,
     /// Whether the overlay is not a full mesh.
     pub(super) is_partial: bool,
+    /// Whether the node is in its first join, so that more peers may be about to connect.
+    pub(super) is_joining: bool,
 }
 
 impl Topology {

@@ -76,6 +76,8 @@ pub struct TopicServer {
     restarts: Restarts,
     /// When the node first had a peer while this server ran.
     joined_at: Option<Instant>,
+    /// Whether the node is in its first join.
+    is_joining: bool,
     /// When the server began to wait for the interests of other nodes. `None` until it knows its
     /// initial peers.
     catch_up_since: Option<Instant>,
@@ -264,7 +266,7 @@ impl TopicServer {
                 cx.await_members(Some(*version));
             }
             Signal::NodeUp { instance, .. } => {
-                if self.discovery.is_alone() && self.catch_up_since.is_some() {
+                if (self.is_joining || self.discovery.is_alone()) && self.catch_up_since.is_some() {
                     self.catch_up_since = Some(now);
                 }
                 self.joined_at.get_or_insert(now);
@@ -279,6 +281,7 @@ impl TopicServer {
                 self.on_node_down(cx, *instance, *reason);
             }
 
+            Signal::Reach(ReachNews::Joining(is_joining)) => self.is_joining = *is_joining,
             Signal::Reach(ReachNews::OnDemand) => self.dialing.is_enabled = true,
             Signal::Reach(ReachNews::MaxTopics(limit)) => {
                 self.subscriptions.max_in_cluster = Some(*limit)

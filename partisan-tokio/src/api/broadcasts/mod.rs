@@ -83,6 +83,9 @@ impl Node {
         self.budget.spend().await;
         let unknown = || SendError::UnknownHandler(handler.into());
         let handler = self.broadcast_handler(handler).ok_or_else(unknown)?;
+        if self.driver.first_join.must_wait() {
+            self.driver.first_join.wait().await;
+        }
         match self.driver.add_to_burst(partisan_proto::Broadcast { handler, key, payload }).await {
             Ok(id) => Ok(id),
             Err(broadcast) => self.broadcast_when_possible(broadcast).await,

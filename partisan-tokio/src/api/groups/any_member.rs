@@ -160,6 +160,7 @@ impl Node {
             self.budget.spend().await;
             call.set_time(self.driver.clock());
             if let Some(server) = self.driver.services.groups.get()
+                && !self.driver.first_join.must_wait()
                 && let mut server = server.write()
                 && !server.is_behind_node(has_peer)
             {

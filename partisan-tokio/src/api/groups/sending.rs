@@ -7,13 +7,14 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use partisan_proto::driver::services::{Fanout, OFFER_PATIENCE, RECHECK, Recipient};
 use partisan_proto::processes::groups::SendOutcome;
-use partisan_proto::types::write_whole;
+use partisan_proto::types::{CallError, write_whole};
 use partisan_proto::wire::Destination;
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
 
 use super::{Group, GroupError, not_understood};
 use crate::api::pubsub::{Backend, Fake};
+use crate::calls::RequestError;
 use crate::process::Input;
 use crate::{Node, NodeId, SendError, SendOptions};
 
@@ -74,11 +75,15 @@ impl Group {
         options: &SendOptions,
     ) -> Result<SendOutcome, GroupError> {
         let payload = self.write(message, options)?;
-        let began = Instant::now();
         if let Backend::Fake(fake) = &self.pubsub.0 {
             return self.send_to_fake(fake, payload).await;
         }
+        let first_join = &self.pubsub.node()?.driver.first_join;
+        if first_join.must_wait() && options.timeout().is_none() {
+            first_join.wait().await;
+        }
 
+        let began = Instant::now();
         let ack_timeout = options.timeout().unwrap_or(OFFER_PATIENCE);
         let mut ack_inbox = self.attach().await?;
         let mut fanout = Fanout::offer(&self.name, ack_inbox.id(), payload);
@@ -116,6 +121,13 @@ impl Group {
 
     async fn fan_out(&self, fanout: &mut Fanout, options: &SendOptions) -> Result<(), GroupError> {
         let node = self.pubsub.node()?;
+        if node.driver.first_join.must_wait()
+            && let Some(deadline) = options.timeout()
+            && Box::pin(timeout(deadline, node.driver.first_join.wait())).await.is_err()
+        {
+            return Err(RequestError::from(CallError::Timeout).into());
+        }
+
         let mut waiting = Vec::new();
         let reply = self.ask(fanout.request().into()).await?;
 

@@ -6,6 +6,7 @@ mod cases;
 mod connecting;
 mod dead_holders;
 mod exits;
+mod first_join;
 mod keys;
 mod overlays;
 mod random_steps;

@@ -378,6 +378,12 @@ impl Contacts {
         self.wanted().into_iter().all(|index| self.all[index].is_known())
     }
 
+    /// Whether a contact waits for its first join.
+    pub(super) fn has_untried(&self) -> bool {
+        let mut states = self.wanted().into_iter().map(|index| self.all[index].state);
+        states.any(|state| matches!(state, State::Unknown { failures: 0, .. }))
+    }
+
     /// Summarizes the states of the contacts.
     pub(super) fn finding(&self) -> Finding {
         if !self.is_complete() {

@@ -197,7 +197,10 @@ impl Engine {
     /// How many messages a graceful shutdown should wait for, counted for each neighbor.
     pub(super) fn unsent(&self, me: Instance, routes: &Routes) -> u64 {
         let pending = self.shutdown.pending(&self.flow, &self.log, &self.links, me, routes);
-        pending.map(|(_, count)| count).fold(self.flow.unsent(), u64::saturating_add)
+        // A joining node has yet to meet the neighbors that need its messages.
+        let awaits_join = routes.is_joining && self.log.seen().traffic(me).is_some();
+        let counts = pending.map(|(_, count)| count).chain([awaits_join.into()]);
+        counts.fold(self.flow.unsent(), u64::saturating_add)
     }
 
     /// Hands everything to the driver before the sessions close. That includes the unvalidated messages from

@@ -139,6 +139,9 @@ impl Engine {
         if self.consumers.credit(me, Some(handler.id), config.broadcast.cache.memory()) == Some(0) {
             return Some(me.node);
         }
+        if routes.is_joining && !handler.is_library && self.fills_half_of_cache(me, config) {
+            return Some(me.node);
+        }
         if !handler.is_library
             && let Some(node) =
                 self.trees.awaited_neighbor(now, me, |node| self.flow.round_trip(node))
@@ -150,6 +153,15 @@ impl Engine {
         let (_, tree) = self.trees.resolve(self.trees.has_ready_tree(now, me), me);
         self.admission
             .bottleneck(&self.flow, me, config, routes, handler, |node| tree.is_eager(node))
+    }
+
+    /// A joining node's future neighbors get its messages from the cache, so none of them may be evicted.
+    fn fills_half_of_cache(&self, me: Instance, config: &Config) -> bool {
+        let limits = &config.broadcast.cache;
+        let cache = self.log.cache();
+        let first = MessageId { origin: me, sequence: 1 };
+        cache.last_of(me) > limits.messages as u64 / 2
+            || cache.weight_from(first) > limits.bytes as u64 / 2
     }
 
     /// The bottleneck of each handler whose senders were refused.

@@ -3,6 +3,9 @@
 //! Requests about unknown cluster names wait until it ends. Otherwise a new node would find every
 //! name free, and one of its processes could take the name of a process that has run for days.
 //!
+//! The first one therefore only becomes *overdue* at its timeout. Everything else then goes on, but names wait
+//! until each peer has answered, is known to run no server, or is down.
+//!
 //! Each node owns a *record*: the log of its joins and leaves. To *compare* with a peer is to send
 //! it the known versions of records, and get the missing changes back.
 //!
@@ -22,8 +25,8 @@ use crate::types::ordered::OrderedMap;
 use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant, NodeId};
 
-/// How long a new server waits for unresponsive peers before it serves cluster names anyway, as it
-/// would during a network partition. It waits up to half as long again if the round trip exceeds 150 ms.
+/// How long a server that was isolated waits for unresponsive peers before it serves cluster names anyway,
+/// as it would during a network partition. It waits up to half as long again if the round trip exceeds 150 ms.
 /// The time restarts with each page of new names and members, so a slow link can take as long as it needs.
 #[doc(alias = "name timeout")]
 pub const NAME_PATIENCE: Duration = Duration::from_secs(3);
@@ -37,6 +40,9 @@ const JOIN_TIME: Duration = Duration::from_millis(200);
 const TICK: Duration = Duration::from_millis(20);
 /// How long the server waits for an answer before it sends a [barrier](super::fetches) or asks again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// After this long without a new page, an overdue catch-up fails the requests that wait for it. A peer that had
+/// failed would have been declared dead by then.
+const MAX_SILENCE: Duration = Duration::from_secs(60);
 /// For how long after a page the broadcasts that arrive can explain why the next one has not.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(60);
 
@@ -60,6 +66,7 @@ pub(super) struct CatchUp {
     /// False until the first timer fires. That timer queues behind the signals about the initial
     /// peers and members, so before it an empty `awaited` means nothing.
     has_begun: bool,
+    is_overdue: bool,
 }
 
 /// A peer that has not answered.
@@ -103,6 +110,7 @@ impl CatchUp {
             has_had_peer: false,
             has_compared: false,
             has_begun: false,
+            is_overdue: false,
         }
     }
 
@@ -114,6 +122,10 @@ impl CatchUp {
 
     /// Adds a peer, which gets its first request at the next tick.
     pub(super) fn await_peer(&mut self, now: Instant, node: NodeId) {
+        // Otherwise a steady stream of new peers could keep the names waiting.
+        if self.is_overdue && self.has_compared {
+            return;
+        }
         if !self.has_had_peer {
             self.since = now;
         }
@@ -187,6 +199,10 @@ impl CatchUp {
         self.has_compared
     }
 
+    pub(super) const fn is_overdue(&self) -> bool {
+        self.is_overdue
+    }
+
     /// Whether more records may be about to arrive. Outside a full mesh (`is_partial`), there may
     /// be servers behind a peer that runs none.
     pub(super) fn may_learn(&self, is_partial: bool) -> bool {
@@ -242,13 +258,13 @@ impl CatchUp {
         } else {
             Duration::ZERO
         };
-        self.has_begun && cx.now.since(self.since) >= timeout
+        self.has_begun && !cx.topology.is_joining && cx.now.since(self.since) >= timeout
     }
 }
 
 impl Replication {
     pub(super) fn begin_catch_up(&mut self, cx: &mut Context<'_>) {
-        if !self.is_catching_up() {
+        if !self.awaits_names() {
             self.catch_up = Some(CatchUp::new(cx.now));
             self.schedule(cx, Duration::ZERO, Timer::PollPeers);
         }
@@ -262,10 +278,14 @@ impl Replication {
 
     pub(super) fn poll_peers(&mut self, cx: &mut Context<'_>) {
         let Some(catch_up) = &mut self.catch_up else { return };
+        let tick = if catch_up.is_overdue { RETRY_INTERVAL } else { TICK };
+        if catch_up.is_overdue && cx.now.since(catch_up.since) >= MAX_SILENCE {
+            cx.emit(Output::NamesOverdue);
+        }
         for poll in catch_up.due_polls(cx) {
             self.poll_peer(cx, poll);
         }
-        self.schedule(cx, TICK, Timer::PollPeers);
+        self.schedule(cx, tick, Timer::PollPeers);
     }
 
     /// Sends one request, unless it would repeat an answer that may be in flight.
@@ -294,7 +314,11 @@ impl Replication {
     }
 
     pub(super) fn end_catch_up_if_over(&mut self, cx: &mut Context<'_>) {
-        if let Some(catch_up) = self.catch_up.take_if(|it| it.is_over(cx)) {
+        let Some(catch_up) = self.catch_up.as_mut().filter(|it| it.is_over(cx)) else { return };
+        if !self.has_caught_up && catch_up.awaits_server() {
+            catch_up.is_overdue = true;
+        } else if let Some(catch_up) = self.catch_up.take() {
+            self.has_caught_up |= catch_up.has_compared;
             let monitors = catch_up.awaited.into_values().filter_map(|peer| peer.monitor);
             cx.outputs.extend(monitors.map(Output::Demonitor));
             cx.emit(Output::CaughtUp);

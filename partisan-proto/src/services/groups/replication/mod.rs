@@ -50,7 +50,8 @@
 //!
 //! The catch-up ends when all peers are done, or at a timeout: 3 s while any peer may answer, and 1 s if the rest
 //! have no server. A slow page lengthens the timeout, so that other peers can be asked when the next is overdue.
-//! Short times grow with the round trip.
+//! Short times grow with the round trip. Nothing times out during the node's first join. After the timeout of a
+//! server's first catch-up, cluster names still wait for the peers that may answer.
 //!
 //! [`gaps`] says what is missing and whom to ask, [`fetches`] what is in flight, [`requests`] what may be sent,
 //! [`answers`] what follows an answer, and [`catch_up`] how long names wait. [`responder`] is the other side.
@@ -108,6 +109,8 @@ use crate::types::{Duration, Instant, NodeId};
 pub(super) struct Replication {
     /// `Some` while the server catches up.
     catch_up: Option<CatchUp>,
+    /// Whether a catch-up has ever ended with the names of a peer.
+    has_caught_up: bool,
     gaps: Gaps,
     fetches: Fetches,
     /// `Some` between [`Input::Answer`] and [`Input::AnswerApplied`].
@@ -154,18 +157,26 @@ impl Replication {
         }
     }
 
-    pub(super) const fn is_catching_up(&self) -> bool {
+    /// Whether a catch-up is running, and has not timed out.
+    pub(super) fn is_catching_up(&self) -> bool {
+        self.catch_up.as_ref().is_some_and(|it| !it.is_overdue())
+    }
+
+    /// Whether a name that looks free may have a holder that this server does not know yet.
+    pub(super) const fn awaits_names(&self) -> bool {
         self.catch_up.is_some()
     }
 
     /// Whether a catch-up is running, and no peer has completed a comparison yet.
     pub(super) fn awaits_first_comparison(&self) -> bool {
-        self.catch_up.as_ref().is_some_and(|it| !it.has_compared())
+        self.catch_up.as_ref().is_some_and(|it| !it.has_compared() && !it.is_overdue())
     }
 
     /// Whether a catch-up is running that may still bring records.
     pub(super) fn awaits_records(&self, topology: &Topology) -> bool {
-        self.catch_up.as_ref().is_some_and(|it| it.may_learn(topology.is_partial))
+        self.catch_up
+            .as_ref()
+            .is_some_and(|it| !it.is_overdue() && it.may_learn(topology.is_partial))
     }
 
     /// Whether the records announce values that have not arrived.
@@ -319,6 +330,8 @@ pub(super) enum Output {
     ValuesChanged(Vec<Member>),
     /// The catch-up has ended, so requests about cluster names may be served.
     CaughtUp,
+    /// A peer has not sent its names for a long time, so the requests that wait for them must fail.
+    NamesOverdue,
     /// A replica has made no progress for a minute.
     Warn(Report),
 }

@@ -59,8 +59,8 @@ const TAGS_MARK: Mark = Mark::new(*b"rt");
 /// A request to the group server of the same node. The reply is a list of entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::services) enum RosterCall {
-    /// Get the entries. `is_seeking` says that the node has contacts, and has not reached one yet.
-    Read { is_seeking: bool },
+    /// Get the entries.
+    Read,
     /// Send each change to a process, until that ends. The reply is empty.
     Follow { process: Serial, with_entries: bool },
 }
@@ -83,8 +83,6 @@ pub(super) struct Roster {
     tags_call: Option<u64>,
     /// The reads that wait for the cluster, or `None` once that wait is over.
     first_reads: Option<Vec<Caller<Vec<RosterEntry>>>>,
-    /// Whether one of them was made while the node was looking for its cluster.
-    is_seeking: bool,
     /// The timer for followers whose mailboxes were full.
     retry: Retry,
 }
@@ -358,11 +356,8 @@ impl GroupServer {
         let caller = Caller::new(from);
 
         match (call, &mut roster.first_reads) {
-            (RosterCall::Read { is_seeking }, Some(reads)) if reads.len() < MAX_WAITING => {
-                reads.push(caller);
-                roster.is_seeking |= is_seeking;
-            }
-            (RosterCall::Read { .. }, _) => caller.reply(cx, &roster.list.entries()),
+            (RosterCall::Read, Some(reads)) if reads.len() < MAX_WAITING => reads.push(caller),
+            (RosterCall::Read, _) => caller.reply(cx, &roster.list.entries()),
             (RosterCall::Follow { process, with_entries }, _) => {
                 roster.list.follow(process, with_entries);
                 self.add_roster_follower(cx, ProcessId { serial: process, ..cx.me() });
@@ -401,9 +396,12 @@ impl GroupServer {
     /// Answers the first reads if there is nothing to wait for, and otherwise starts their timeout.
     fn resume_roster_reads(&mut self, cx: &mut ActorContext<'_>) {
         let Some(roster) = self.roster.as_ref().filter(|it| it.has_waiting_reads()) else { return };
+        if self.topology.is_joining {
+            return;
+        }
         let is_alone = self.topology.is_isolated();
         let lacks_own_entry = roster.list.get(cx.me().node).is_none();
-        if lacks_own_entry || (roster.is_seeking && is_alone) || self.is_fetching() {
+        if lacks_own_entry || self.is_fetching() {
             return self.schedule(cx, catch_up_timeout(cx.rtt()), Task::EndRosterWait);
         }
 

@@ -16,8 +16,8 @@ pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// What a server waits for. Subscriptions wait for all but the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wait {
-    /// A node is ready with its first session. It may still be dialing the rest of a full mesh, or be
-    /// replacing a first neighbor that has dropped it.
+    /// A node that was isolated, or that others have joined, may still be dialing the rest of a full mesh.
+    /// It may also be replacing a first neighbor that has dropped it.
     Sessions,
     /// The answers to the search may be late or lost, and only the directory tells which are missing.
     Directory,
@@ -32,6 +32,11 @@ enum Wait {
 impl TopicServer {
     /// Answers the requests that no longer wait, `elapsed` after the server began to catch up.
     pub(super) fn update_readiness(&mut self, cx: &mut ActorContext<'_>, elapsed: Duration) {
+        if self.is_joining {
+            self.is_ready = false;
+            return;
+        }
+
         let is_catching_up = elapsed < cx.rtt().scale(CATCH_UP_TIMEOUT);
         let wait = self.reason_to_wait(cx, elapsed, is_catching_up);
         if self.subscriptions.has_unconfirmed() && matches!(wait, None | Some(Wait::Interests)) {
@@ -60,7 +65,7 @@ impl TopicServer {
         elapsed: Duration,
         is_catching_up: bool,
     ) -> Option<Wait> {
-        let is_joining = elapsed < cx.rtt().scale(NODE_PATIENCE)
+        let lacks_sessions = elapsed < cx.rtt().scale(NODE_PATIENCE)
             && match self.search {
                 Search::NotNeeded => self.absent.has_unreached(),
                 Search::Due => cx.rtt().is_measured(),
@@ -71,7 +76,7 @@ impl TopicServer {
             && self.search.is_open(self.read_up_to, self.rtt)
             && self.discovery.directory.is_loading(cx.me());
 
-        if is_joining {
+        if lacks_sessions {
             Some(Wait::Sessions)
         } else if is_loading {
             Some(Wait::Directory)
