@@ -1,7 +1,7 @@
 //! The first join: the time in which a node has contacts, and has not met its cluster yet.
 //!
-//! Such a node would publish to nobody, and find every cluster name free. So the services hold those
-//! requests back until the first join ends.
+//! Such a node would publish to nobody, and find every cluster name free. So those requests wait in the
+//! services until the first join ends.
 //!
 //! - **It begins** when a node that has never had a session dials a contact or a stored member, or when its
 //!   driver [expects contacts](Node::expect_contacts).
@@ -13,7 +13,8 @@ use super::Node;
 use super::parts::Parts;
 use crate::interface::{Action, Change, Context, Notification, Outbox, ReachNews, Timer};
 use crate::membership::JoinInfo;
-use crate::types::{ChannelId, Duration, Instant, JoinError, NodeId, Refusal};
+use crate::types::ordered::OrderedSet;
+use crate::types::{ChannelId, Duration, Instance, Instant, JoinError, NodeId, Refusal};
 
 /// Failed contacts end the first join only after this long, because a program joins its contacts one by
 /// one, and the first may refuse before the second is known.
@@ -29,6 +30,8 @@ pub(super) struct FirstJoin {
     has_dialed_contact: bool,
     /// Whether the node has started with members, from its snapshot or its settings. Each counts as a contact.
     has_known_members: bool,
+    /// The stored members that a partial view has dialed, and that may still become neighbors.
+    probes: OrderedSet<NodeId>,
     has_answer: bool,
 }
 
@@ -39,10 +42,17 @@ impl FirstJoin {
 
     pub(super) fn on_change(&mut self, change: &Change) {
         match change {
+            _ if self.is_over => {}
             Change::DialContact { .. } => self.has_dialed_contact = true,
             // Other nodes have joined this one, so it has its cluster.
             Change::PeerUp { .. } if self.began.is_none() => self.is_over = true,
-            Change::PeerUp { .. } => self.has_answer |= self.has_known_members,
+            Change::NeighborUp { .. } => self.has_answer |= self.has_known_members,
+            Change::Probe { instance, .. } | Change::ProbeAt { instance, .. } => {
+                self.probes.insert(instance.node);
+            }
+            Change::PeerDown { instance: Instance { node, .. }, .. }
+            | Change::ProbeFailed { node, .. }
+            | Change::Release { node, .. } => _ = self.probes.remove(node),
             _ => {}
         }
     }
@@ -92,6 +102,7 @@ impl Parts<'_> {
             let awaits_member = awaited_sessions(cx).any(|node| manager.member(node).is_some());
             if awaits_member { deadline } else { cx.now }
         } else if self.first_join.expects_contacts
+            || !self.first_join.probes.is_empty()
             || awaited_sessions(cx).next().is_some()
             || manager.joins().iter().any(may_answer)
         {
@@ -101,7 +112,7 @@ impl Parts<'_> {
         };
 
         if cx.now >= ends_at || cx.me.stopping {
-            self.first_join.is_over = true;
+            *self.first_join = FirstJoin { is_over: true, ..FirstJoin::default() };
             cx.timers.cancel(Timer::EndFirstJoin);
             self.set_joining(cx, false);
         } else if cx.timers.due(Timer::EndFirstJoin) != Some(ends_at) {
@@ -112,7 +123,7 @@ impl Parts<'_> {
     /// Returns the time if the node now has a reason to expect a cluster.
     fn begin_first_join(&mut self, cx: &mut Context<'_>) -> Option<Instant> {
         let state = &mut *self.first_join;
-        state.has_known_members = awaited_sessions(cx).next().is_some();
+        state.has_known_members = !state.probes.is_empty() || awaited_sessions(cx).next().is_some();
         if state.has_known_members || state.has_dialed_contact || state.expects_contacts {
             state.began = Some(cx.now);
             self.set_joining(cx, true);

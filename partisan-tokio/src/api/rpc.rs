@@ -37,7 +37,8 @@ use crate::types::panics::Contained;
 /// [`ChildSpec::remote`](crate::api::behaviour::ChildSpec::remote).
 ///
 /// The child is linked to its supervisor before it runs. So it exits with the supervisor, and when
-/// its node loses the connection to it. A child that traps exits must return when it gets that
+/// its node loses the connection to it, which includes a
+/// [broken lane](crate::manual::messaging#confirm-that-casts-arrived) that may have lost a message. A child that traps exits must return when it gets that
 /// [`Signal::Exit`](partisan_proto::Signal::Exit). If it might not, use a
 /// [host](crate::api::behaviour::supervisor::Place::host), which kills it after a timeout.
 ///

@@ -1,7 +1,7 @@
 //! Shares the core's [first join](partisan_proto::Node::is_joining) with the handles.
 //!
-//! The services hold requests back themselves. But handles read their state directly, and a discovery
-//! begins before the event loop knows of it. So handles wait here, which also keeps their timeouts from running.
+//! Requests wait in the services themselves. But handles read their state directly, and a discovery
+//! begins before the event loop knows of it. So handles wait here, which also keeps the library's own timeouts from running.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -318,7 +318,8 @@ impl Service {
             () = stop_signal(&mut signals) => return Err(ServiceError::Interrupted),
         };
         let starting = Some(node.delay_ready());
-        let contacts = (!plan.join.is_empty()).then(|| ContactSource::new(&node.driver));
+        let has_contacts = !plan.join.is_empty() || Components::will_discover(&plan);
+        let contacts = has_contacts.then(|| ContactSource::new(&node.driver));
         let started = on_start(&node, events);
 
         let host = Host::new(node.clone(), operator);

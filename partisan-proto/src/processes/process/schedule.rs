@@ -10,23 +10,23 @@ use crate::interface::ProcessAct;
 pub(crate) struct Schedule {
     /// Whether the driver continues a step that is split, and resumes a handler that yields.
     pub(crate) is_cooperative: bool,
-    /// Whether the driver wants each held input in a part of its own.
+    /// Whether the driver wants each buffered input in a part of its own.
     pub(crate) pacing: Pacing,
     /// Whether the actor waits for [`Actor::continue_step`](super::Actor::continue_step).
     pub(crate) is_split: bool,
-    /// Whether this part continues a step, and has not handled a held input yet.
+    /// Whether this part continues a step, and has not handled a buffered input yet.
     pub(crate) is_fresh: bool,
     /// Whether the driver wakes an actor that waits for a full mailbox.
     pub(crate) wakes_offerers: bool,
     /// How many effects are known to hold no reply of this part of the step.
     pub(crate) scanned: u32,
-    /// How many held inputs beyond its limit a behavior has handled, in all parts of the step.
+    /// How many buffered inputs beyond its limit a behavior has handled, in all parts of the step.
     pub(crate) batch: u16,
     /// How many copies the step has offered to mailboxes.
     pub(crate) copies: u32,
 }
 
-/// When a behavior splits its step before each held input, so that a single-threaded driver can read
+/// When a behavior splits its step before each buffered input, so that a single-threaded driver can read
 /// its clock and fire its timers in between.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Pacing {
@@ -70,7 +70,7 @@ impl ActorContext<'_> {
         self.exit_flag.as_ref().is_some_and(|flag| flag.has_exited())
     }
 
-    /// Splits the step before a held input, if the driver's [`Pacing`] or an earlier reply asks for that.
+    /// Splits the step before a buffered input, if the driver's [`Pacing`] or an earlier reply asks for that.
     /// Returns whether the actor must return now.
     #[inline]
     pub(crate) fn split_before_input(&mut self, holds_parent_exit: bool) -> bool {

@@ -13,7 +13,7 @@ use crate::interface::Lane;
 use crate::processes::behaviour::{Protocol, ServerRef};
 use crate::services::groups::{
     GroupCall, GroupReply, GroupServer, HolderCheck, MemberProtocol, MemberReply, MemberRequest,
-    RosterCall, RosterEntry,
+    RosterCall, RosterEntry, names_overdue,
 };
 use crate::services::keyed::KeyedError;
 use crate::services::leases::{HolderCall, LeaseCall, LeaseReply, LeaseServer};
@@ -58,7 +58,7 @@ pub(super) enum Call {
     /// peers defers calls. If the request is canceled meanwhile, only this harmless lookup runs later.
     BeforeRegister(ProcessName, ProcessId),
     /// Waits until the server has removed or confirmed this holder of a name, which a monitor has
-    /// reported as down. The registration of the other process follows, or without one a lookup.
+    /// reported as down. The server then registers the other process, or without one looks the name up.
     CheckHolder(ProcessName, ProcessId, Option<ProcessId>),
     Roster(RosterCall),
     Topic(TopicCall, ChannelId),
@@ -348,9 +348,10 @@ impl Call {
             Self::Member(request) => members(request.clone()),
             Self::PickAmong(group, _) => members(MemberRequest::Candidates(group.clone())),
             Self::BeforeRegister(name, _) => groups(&GroupCall::Whereis(name.clone())),
-            Self::CheckHolder(name, holder, _) => {
-                (GroupServer::on(me).target().clone(), HolderCheck::write(name, *holder))
-            }
+            Self::CheckHolder(name, holder, candidate) => (
+                GroupServer::on(me).target().clone(),
+                HolderCheck::write(name, *holder, *candidate),
+            ),
             Self::Roster(call) => (GroupServer::on(me).target().clone(), call.write()),
             Self::Topic(call, _) => to(&TopicServer::on(me), call),
             Self::Lease(call) => to(&LeaseServer::on(me), call),
@@ -367,6 +368,9 @@ impl Call {
     fn read(&mut self, answer: Result<Bytes, CallError>) -> Result<Option<Reply>, ServiceError> {
         let reply = match self {
             Self::Group(_) | Self::BeforeRegister(..) | Self::CheckHolder(..) => {
+                let is_overdue =
+                    answer.as_ref().is_err_and(|it| *it == CallError::Failed(names_overdue()));
+                let answer = if is_overdue { Err(CallError::Timeout) } else { answer };
                 read_whole(&answer?).map(Reply::Group)
             }
             Self::Member(_) | Self::PickAmong(..) => read_whole(&answer?).map(Reply::Member),
@@ -387,26 +391,15 @@ impl Call {
         reply: &Reply,
         is_down: &dyn Fn(ProcessId) -> bool,
     ) -> Option<Self> {
-        let holder = match reply {
-            Reply::Group(GroupReply::Taken(holder)) => Some(*holder),
-            Reply::Group(GroupReply::Free) => None,
-            _ => return None,
-        };
+        let &Reply::Group(GroupReply::Taken(holder)) = reply else { return None };
         let (name, candidate) = match self {
-            // The holder was only unreachable.
-            Self::CheckHolder(_, checked, _) if holder == Some(*checked) => return None,
-            Self::CheckHolder(name, _, Some(candidate)) => {
-                return Some(Self::Group(GroupCall::Register(name.clone(), *candidate)));
-            }
-            Self::CheckHolder(name, _, None) => {
-                return Some(Self::Group(GroupCall::Whereis(name.clone())));
-            }
+            // If the checked holder still has the name, it was only unreachable.
+            Self::CheckHolder(name, checked, candidate) if holder != *checked => (name, *candidate),
             Self::Group(GroupCall::Register(name, candidate)) => (name, Some(*candidate)),
             Self::Group(GroupCall::Whereis(name)) => (name, None),
             _ => return None,
         };
-        let holder = holder.filter(|holder| is_down(*holder))?;
-        Some(Self::CheckHolder(name.clone(), holder, candidate))
+        is_down(holder).then(|| Self::CheckHolder(name.clone(), holder, candidate))
     }
 
     /// The error that a reply stands for.
@@ -424,7 +417,6 @@ impl Call {
             Reply::Group(G::Taken(other)) | Reply::Lease(L::Taken(other)) => {
                 return self.process().is_some().then_some(ServiceError::Taken(*other));
             }
-            Reply::Group(G::TimedOut) => CallError::Timeout.into(),
             Reply::Member(M::ValuesFull) => ServiceError::ValuesFull,
             Reply::Lease(L::OtherOptions(node)) => ServiceError::OtherOptions(*node),
             Reply::Lease(L::Unavailable) | Reply::Fence(None) => {

@@ -4,17 +4,22 @@
 //! holder, nor refuse a standby that has seen the holder's `Down`. In both cases the server asks the
 //! holder's node for its record. The check ends with that answer, or when the holder leaves the replica.
 
+use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
 
 use bytes::Bytes;
 
 use super::exchange::Task;
-use super::{CLUSTER_NAMES, GroupReply, GroupServer, MAX_WAITING, NAME_LOST, Place, replication};
+use super::{
+    CLUSTER_NAMES, GroupCall, GroupReply, GroupServer, MAX_WAITING, NAME_LOST, Place, replication,
+};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{Caller, Never, Protocol, ServerRef};
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, ExitReason, NodeId, ProcessId, ProcessName, ReplyTo, read_whole};
+use crate::types::{
+    Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo, read_whole,
+};
 
 /// The first byte of a [`HolderCheck`]. No other call to a group server begins with it.
 const CALL_MARK: u8 = 0x4f;
@@ -24,12 +29,12 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// have been declared dead by then.
 const MAX_REQUESTS: u8 = 20;
 
-/// A local request that is answered like a lookup, once a holder has left or is confirmed.
+/// A local request that is answered like a lookup, or with a candidate like its registration, once a holder has left or is confirmed.
 #[derive(Debug)]
 pub(in crate::services) struct HolderCheck;
 
 impl Protocol for HolderCheck {
-    type Call = (u8, ProcessName, ProcessId);
+    type Call = (u8, ProcessName, ProcessId, Option<ProcessId>);
     type Reply = GroupReply;
     type Cast = Never;
 }
@@ -38,8 +43,9 @@ impl HolderCheck {
     pub(in crate::services) fn write(
         name: &ProcessName,
         holder: ProcessId,
+        candidate: Option<ProcessId>,
     ) -> Result<Bytes, postcard::Error> {
-        ServerRef::<Self>::write_call(&(CALL_MARK, name.clone(), holder))
+        ServerRef::<Self>::write_call(&(CALL_MARK, name.clone(), holder, candidate))
     }
 }
 
@@ -52,7 +58,10 @@ pub(super) struct Holders {
 }
 
 /// Holders with their names, and the callers that wait for each.
-type Checks = OrderedMap<(ProcessId, ProcessName), Vec<Caller<GroupReply>>>;
+type Checks = OrderedMap<(ProcessId, ProcessName), Vec<Waiter>>;
+
+/// A caller, and the process that it wants to register. Without one, it looks the name up.
+type Waiter = (Caller<GroupReply>, Option<ProcessId>);
 
 /// The checks of one node's holders. One request covers many, as a healed partition needs.
 #[derive(Debug, Default)]
@@ -62,6 +71,8 @@ struct NodeChecks {
     /// The later ones. The answer in flight may be too old for them.
     queued: Checks,
     requests: u8,
+    /// When the first request for `asked` was sent. The answer to an earlier one may be too old.
+    since: Instant,
 }
 
 impl GroupServer {
@@ -72,20 +83,64 @@ impl GroupServer {
         call: &[u8],
         from: ReplyTo,
     ) -> bool {
-        let Ok((CALL_MARK, name, holder)) = read_whole::<(u8, ProcessName, ProcessId)>(call) else {
+        let Ok((CALL_MARK, name, holder, candidate)) =
+            read_whole::<<HolderCheck as Protocol>::Call>(call)
+        else {
             return false;
         };
         let name = CLUSTER_NAMES.to_wire(&name);
-        let caller = Caller::new(from);
-        let is_listed = self.holder_of(&name) == Some(holder) && holder.node != cx.me().node;
-
-        if is_listed && self.holders.callers < MAX_WAITING {
-            self.holders.callers += 1;
-            self.check_holder(cx, &name, holder).push(caller);
-        } else {
-            caller.reply(cx, &self.look_up(&name));
-        }
+        self.await_holder(cx, &name, holder, (Caller::new(from), candidate));
         true
+    }
+
+    /// Lets a registration wait if the name's holder is on a suspected node. That covers actors, whose
+    /// monitors the server does not know. Returns whether it has taken the request.
+    pub(super) fn await_suspected_holder(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        call: &GroupCall,
+        caller: Caller<GroupReply>,
+    ) -> bool {
+        let GroupCall::Register(name, candidate) = call else { return false };
+        let holder = self.holder_of(name).filter(|holder| self.is_suspected(holder.node));
+        holder.inspect(|it| self.await_holder(cx, name, *it, (caller, Some(*candidate)))).is_some()
+    }
+
+    /// Refuses the waiting registrations of a process that has unregistered the name.
+    pub(super) fn cancel_registration(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        name: &ProcessName,
+        candidate: ProcessId,
+    ) {
+        let Some(holder) = self.holder_of(name) else { return };
+        let Some(NodeChecks { asked, queued, .. }) = self.holders.by_node.get_mut(&holder.node)
+        else {
+            return;
+        };
+        let key = (holder, name.clone());
+        for waiters in [asked.get_mut(&key), queued.get_mut(&key)].into_iter().flatten() {
+            for (caller, _) in waiters.extract_if(.., |(_, it)| *it == Some(candidate)) {
+                self.holders.callers -= 1;
+                caller.reply(cx, &GroupReply::Taken(holder));
+            }
+        }
+    }
+
+    fn await_holder(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        name: &ProcessName,
+        holder: ProcessId,
+        waiter: Waiter,
+    ) {
+        let is_listed = self.holder_of(name) == Some(holder) && holder.node != cx.me().node;
+        let must_wait = is_listed && self.holders.callers < MAX_WAITING;
+        self.holders.callers += 1;
+        match must_wait {
+            true => self.check_holder(cx, name, holder).push(waiter),
+            false => self.answer_checks(cx, name, vec![waiter]),
+        }
     }
 
     /// Ends the checks of a holder that has left, and begins one if a local holder is in a conflict.
@@ -120,7 +175,8 @@ impl GroupServer {
     pub(super) fn ask_for_holders(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         let Some(checks) = self.holders.by_node.get_mut(&node) else { return };
         if checks.asked.is_empty() {
-            *checks = NodeChecks { asked: mem::take(&mut checks.queued), ..NodeChecks::default() };
+            let asked = mem::take(&mut checks.queued);
+            *checks = NodeChecks { asked, since: cx.now(), ..NodeChecks::default() };
         }
 
         if checks.asked.is_empty() {
@@ -134,8 +190,20 @@ impl GroupServer {
         }
     }
 
-    /// Ends the checks that a node was asked for, because its complete answer has been applied.
-    pub(super) fn confirm_holders(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+    /// Handles the complete answer of a node to a request that was sent at `asked_at`.
+    pub(super) fn on_up_to_date(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        node: NodeId,
+        asked_at: Instant,
+    ) {
+        if self.holders.by_node.get(&node).is_some_and(|checks| checks.since <= asked_at) {
+            self.confirm_holders(cx, node);
+        }
+    }
+
+    /// Ends the checks that a node was asked for.
+    fn confirm_holders(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         let Some(checks) = self.holders.by_node.get_mut(&node) else { return };
         for ((holder, name), callers) in mem::take(&mut checks.asked) {
             if self.holder_of(&name) == Some(holder) {
@@ -152,7 +220,7 @@ impl GroupServer {
         cx: &mut ActorContext<'_>,
         name: &ProcessName,
         holder: ProcessId,
-    ) -> &mut Vec<Caller<GroupReply>> {
+    ) -> &mut Vec<Waiter> {
         // The timer lets the checks of one input share a request.
         let checks = self.holders.by_node.get(&holder.node);
         if checks.is_none_or(|it| it.asked.is_empty() && it.queued.is_empty()) {
@@ -166,10 +234,16 @@ impl GroupServer {
         &mut self,
         cx: &mut ActorContext<'_>,
         name: &ProcessName,
-        callers: Vec<Caller<GroupReply>>,
+        callers: Vec<Waiter>,
     ) {
         self.holders.callers -= callers.len();
-        callers.into_iter().for_each(|caller| caller.reply(cx, &self.look_up(name)));
+        for (caller, candidate) in callers {
+            let reply = match candidate.filter(|_| !cx.is_abandoned(&caller.reply_to())) {
+                Some(process) => self.serve(cx, GroupCall::Register(name.clone(), process)),
+                None => self.look_up(name),
+            };
+            caller.reply(cx, &reply);
+        }
     }
 
     /// Resolves a conflict: the process with the smallest identifier keeps the name. Each server evicts

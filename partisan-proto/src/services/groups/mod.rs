@@ -112,7 +112,7 @@
 //!
 //! A server's first catch-up is stricter, because it knows no names at all. It lasts through the node's
 //! [first join](crate::Node::is_joining), and skips no connected peer that may run a group server. If one
-//! stays silent for a minute, the requests get [`GroupReply::TimedOut`].
+//! stays silent for a minute, the requests fail.
 //!
 //! **No name is reserved.** The library's own groups and cluster names never collide with the
 //! application's, even if they have the same text. [`ProcessName::escape`] turns any text into a
@@ -211,6 +211,7 @@ pub use members::{
     MemberRequest, Value, ValueError,
 };
 pub(super) use messages::meaning;
+pub(super) use replicating::names_overdue;
 pub use replication::NAME_PATIENCE;
 pub(super) use roster::RosterCall;
 pub use roster::{RosterEntry, RosterEvent};
@@ -295,7 +296,6 @@ impl GroupCall {
 
 /// The reply of a group server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum GroupReply {
     /// The request was carried out.
     Done,
@@ -311,8 +311,6 @@ pub enum GroupReply {
     Taken(ProcessId),
     /// No process has the name.
     Free,
-    /// It is not known whether the name is free, because a connected node has not sent its names for a minute.
-    TimedOut,
 }
 
 /// A change of a group.

@@ -8,9 +8,15 @@ use super::exchange::Task;
 use super::replication::{Context, Input, Output, Request, Route, Update};
 use super::roster::ROSTER_GROUP;
 use super::values::Member;
-use super::{GroupCall, GroupReply, GroupServer, RecordPart, detector};
+use super::{GroupCall, GroupServer, RecordPart, detector};
 use crate::processes::ActorContext;
-use crate::types::NodeId;
+use crate::types::{Failure, NodeId, ReasonBytes};
+
+/// The failure of a request that has waited in vain for the names of a connected node.
+pub(in crate::services) fn names_overdue() -> Failure {
+    let reason = ReasonBytes::new(b"a connected node has not sent its cluster names");
+    reason.map_or(Failure::Overloaded, Failure::Thrown)
+}
 
 impl GroupServer {
     pub(super) fn on_comparison(
@@ -42,9 +48,6 @@ impl GroupServer {
         self.replicate(cx, Input::Answer { from, parts, more });
         self.detect(cx, detector::Input::Gossip);
         self.replicate(cx, Input::AnswerApplied);
-        if !more {
-            self.confirm_holders(cx, from);
-        }
     }
 
     /// Applies a part of a record, wherever it has come from.
@@ -104,6 +107,7 @@ impl GroupServer {
                 Output::Apply(part) => self.apply(cx, part),
                 Output::ValuesChanged(members) => self.on_values_changed(&members),
                 Output::CaughtUp => self.serve_waiting_names(cx),
+                Output::UpToDate(node, asked_at) => self.on_up_to_date(cx, node, asked_at),
                 Output::NamesOverdue => self.fail_waiting_names(cx),
                 Output::Warn(report) => cx.report(report),
             }
@@ -122,11 +126,12 @@ impl GroupServer {
     /// Fails the registrations and lookups that wait. An unregistration needs no other node's names.
     fn fail_waiting_names(&mut self, cx: &mut ActorContext<'_>) {
         for (call, caller) in mem::take(&mut self.waiting_names) {
-            let reply = match call {
-                GroupCall::Unregister(..) => self.serve(cx, call),
-                _ => GroupReply::TimedOut,
-            };
-            caller.reply(cx, &reply);
+            if matches!(call, GroupCall::Unregister(..)) {
+                let reply = self.serve(cx, call);
+                caller.reply(cx, &reply);
+            } else {
+                cx.reply(caller.reply_to(), Err(names_overdue()));
+            }
         }
     }
 

@@ -142,6 +142,7 @@ impl GroupServer {
             }
             GroupCall::Register(name, process) => self.register(cx, Place::Name(name), process),
             GroupCall::Unregister(name, process) => {
+                self.cancel_registration(cx, &name, process);
                 self.leave(cx, Place::Name(name), process);
                 GroupReply::Done
             }
@@ -601,6 +602,10 @@ impl GenServer for GroupServer {
                 return CallResult::reply(GroupReply::Full);
             }
             self.waiting_names.push((call, caller));
+            return CallResult::later();
+        }
+
+        if self.await_suspected_holder(cx, &call, caller) {
             return CallResult::later();
         }
 

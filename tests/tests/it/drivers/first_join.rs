@@ -290,7 +290,7 @@ fn on_endpoints_the_first_requests_wait_for_the_cluster() {
 fn on_endpoints_each_accepted_broadcast_of_a_joining_node_outlives_its_shutdown() {
     for (overlay, attempts) in OVERLAYS.into_iter().flat_map(|it| [(it, 1), (it, 10_000)]) {
         let (mut network, [_, home, _]) = overlay.endpoints();
-        let handler = HandlerId::DEFAULT;
+        let handler = HandlerId::of(&"default".parse().unwrap());
         network[home].subscribe(handler, Subscription::lossless(Load::MAILBOX)).unwrap();
 
         let new = new_endpoint(&mut network, overlay);
@@ -328,9 +328,23 @@ fn on_endpoints_a_restarted_server_does_not_wait_for_its_clients() {
 
 #[test]
 fn on_endpoints_a_restarted_member_waits_for_the_members_that_it_remembers() {
-    let (mut network, _) = Overlay::Mesh.endpoints();
-    network.restart(0, |options| options.config = Overlay::Mesh.config()).unwrap();
-    assert!(network[0].node().is_joining());
-    network.run_for(SECOND / 10);
-    assert!(network[0].node().has_joined());
+    for overlay in Overlay::ALL.into_iter().filter(|it| *it != Overlay::Custom) {
+        let (mut network, [home, restarted, _]) = overlay.endpoints();
+        let name = GlobalName::new(NAME).unwrap();
+        let now = network.now();
+        let holder = network[home].attach(now, SpawnOptions::default()).unwrap();
+        let _registered = network[home].request(now, name.register(holder));
+        network.run_for(10 * SECOND);
+
+        let change = |options: &mut EndpointOptions| {
+            options.config = overlay.config();
+            options.tags = newcomer_tags(overlay);
+        };
+        network.restart(restarted, change).unwrap();
+        assert!(network[restarted].node().is_joining(), "{overlay:?}");
+        let now = network.now();
+        let found = network[restarted].request(now, name.whereis());
+        network.run_for(2 * SECOND);
+        assert_eq!(network[restarted].take_outcome(&found), Some(Ok(Some(holder))), "{overlay:?}");
+    }
 }

@@ -45,6 +45,7 @@ impl Replication {
 
         self.answer = Some(OpenAnswer {
             from,
+            asked_at,
             states,
             is_truncated: more,
             is_empty: answer == Answer::Empty,
@@ -92,6 +93,10 @@ impl Replication {
             is_complete = false;
         }
 
+        if is_complete || (is_empty && !is_truncated) {
+            cx.outputs.extend(answer.asked_at.map(|asked_at| Output::UpToDate(from, asked_at)));
+        }
+
         let timeout = self.fetches.page_timeout(from);
         let is_idle = self.fetches.busy_server(cx.now, from, Subject::Exchange).is_none();
         match &mut self.catch_up {
@@ -135,7 +140,7 @@ impl Replication {
         self.request_all(cx, from);
 
         // Another server is sending another record. This one can go on with its own meanwhile.
-        if !self.is_catching_up() && self.fetches.busy_server(cx.now, from, subject).is_none() {
+        if !self.awaits_names() && self.fetches.busy_server(cx.now, from, subject).is_none() {
             self.send_partial(cx, from, &[owner]);
         }
         self.fetches.set_source_if_asked(cx.now, from, subject);
@@ -231,6 +236,8 @@ impl Update {
 #[derive(Debug)]
 pub(super) struct OpenAnswer {
     from: NodeId,
+    /// When its request was sent, if that is known.
+    asked_at: Option<Instant>,
     /// The state of each part, including those that are not applied.
     states: Vec<RecordState>,
     is_truncated: bool,

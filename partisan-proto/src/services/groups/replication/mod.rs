@@ -330,6 +330,8 @@ pub(super) enum Output {
     ValuesChanged(Vec<Member>),
     /// The catch-up has ended, so requests about cluster names may be served.
     CaughtUp,
+    /// A server has answered a request that was sent at this time, and the replica has all of that answer.
+    UpToDate(NodeId, Instant),
     /// A peer has not sent its names for a long time, so the requests that wait for them must fail.
     NamesOverdue,
     /// A replica has made no progress for a minute.

@@ -58,7 +58,7 @@ impl Replication {
         let mut values = Vec::new();
         for subject in subjects {
             // During the catch-up, every request for changes is one for all of them.
-            let is_widened = self.is_catching_up() && matches!(subject, Subject::Changes(_));
+            let is_widened = self.awaits_names() && matches!(subject, Subject::Changes(_));
             let asked = if is_widened { Subject::All } else { subject };
             match (self.admit(cx, server, asked), subject) {
                 (Admission::Granted, Subject::Changes(owner)) => records.push(owner),
@@ -132,7 +132,7 @@ impl Replication {
         let known = cx.records.states().collect();
 
         let mut comparison = Comparison { kind, known };
-        if self.is_catching_up() || self.fetches.has_open_barrier(server) {
+        if self.awaits_names() || self.fetches.has_open_barrier(server) {
             comparison.demand_receipt(server);
         }
         self.send(cx, server, vec![subject], Request::Compare(comparison), Route::Any);
@@ -140,7 +140,7 @@ impl Replication {
 
     /// Sends a request for the missing changes of some records. `owners` must be sorted.
     pub(super) fn send_partial(&mut self, cx: &mut Context<'_>, server: NodeId, owners: &[NodeId]) {
-        if self.is_catching_up() {
+        if self.awaits_names() {
             // The catch-up would mistake the answer to a partial request for a complete one, and
             // end early.
             return self.send_full(cx, server, Subject::All);

@@ -374,6 +374,8 @@ impl<'a> Cluster<'a> {
             Output::Apply(_)
             | Output::Demonitor(_)
             | Output::ValuesChanged(_)
+            | Output::UpToDate(..)
+            | Output::NamesOverdue
             | Output::CaughtUp => {}
             Output::Answer(..) | Output::Notice(..) | Output::Warn(_) => panic!("{output:?}"),
         }

@@ -416,8 +416,9 @@ fn requests_about_names_wait_for_a_silent_cluster_within_bounds() {
     let waiting: Vec<_> = (0..MAX_WAITING).map(|_| server.request(payload.clone())).collect();
     assert_eq!(ask(&mut server, &whereis), GroupReply::Full);
 
-    server.advance(NAME_PATIENCE / 2);
+    (0..59).for_each(|_| server.advance(Duration::from_secs(1)));
     assert_eq!(server.take_reply(waiting[0]), None);
-    server.advance(NAME_PATIENCE);
-    assert!(waiting.into_iter().all(|request| server.take_reply(request).is_some()));
+    (0..2).for_each(|_| server.advance(Duration::from_secs(1)));
+    let failed = Some(Err(names_overdue()));
+    assert!(waiting.into_iter().all(|request| server.take_reply(request) == failed));
 }
