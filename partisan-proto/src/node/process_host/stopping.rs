@@ -50,11 +50,11 @@ impl ProcessHost {
         }
         self.finish_startup();
         let hands_over = |name| Declaration::of_server(name).is_some_and(|it| it.hands_over);
-        if self.mailboxes.directory.registered().any(|(name, _)| hands_over(name)) {
-            self.command(Command::HandOver, Awaited::Nothing);
-        } else {
+        if !self.mailboxes.directory.registered().any(|(name, _)| hands_over(name)) {
             self.status.on_stop();
         }
+        // Even without such servers, the node has its broadcasts to hand over.
+        self.command(Command::HandOver, Awaited::Nothing);
         let stop = Stop::new(now, limits.into());
         self.status.set_handover_limits(stop.handover_limits());
         self.stop = Some(Box::new(stop));
