@@ -4,13 +4,13 @@ use std::error::Error;
 
 use bytes::Bytes;
 use partisan_proto::config::{ClientServerConfig, ManagerConfig};
-use partisan_proto::driver::mailbox::{Load, Subscription};
+use partisan_proto::driver::mailbox::{Load, Next, Subscription};
 use partisan_proto::endpoint::{EndpointOptions, Network};
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::client::{GlobalName, Group, ServiceError, Topic};
 use partisan_proto::processes::topics::{TopicEvent, WhenFull};
 use partisan_proto::types::{HandlerId, Tag};
-use partisan_proto::{Broadcast, CommandError, Contact, Duration, NodeName, ProcessId};
+use partisan_proto::{Broadcast, CommandError, Config, Contact, Duration, NodeName, ProcessId};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::messaging::Overflow;
@@ -35,8 +35,9 @@ fn newcomer_tags(overlay: Overlay) -> Vec<Tag> {
     is_client.then(|| ClientServerConfig::default().client_tag).into_iter().collect()
 }
 
-async fn newcomer(overlay: Overlay, driver: DriverConfig) -> Outcome<Node> {
-    let mut settings = Settings::new(NodeName::new("new@127.0.0.1")?).config(overlay.config());
+async fn newcomer(overlay: Overlay, peer: &Node, driver: DriverConfig) -> Outcome<Node> {
+    let config = Config::clone(&peer.config());
+    let mut settings = Settings::new(NodeName::new("new@127.0.0.1")?).config(config);
     settings.tags = newcomer_tags(overlay);
     Ok(Node::start(settings.driver(driver)).await?)
 }
@@ -57,7 +58,7 @@ fn sweep(test: impl AsyncFn(&Simulation, &[Node], Node) -> Outcome + Sync) {
             for node in &all {
                 node.groups().await?;
             }
-            test(&simulation, &all, newcomer(overlay, simulation.driver()).await?).await
+            test(&simulation, &all, newcomer(overlay, &all[0], simulation.driver()).await?).await
         });
     }
 }
@@ -109,11 +110,17 @@ async fn job(all: &[Node], new: Node, way: Way, is_warm: bool, settle: Duration)
     let send = async { Outcome::Ok(new.group("workers").await?.send(&7_u8).await?) };
     let look_up = async { Outcome::Ok(new.whereis_in_cluster(NAME).await?) };
     let ((), (), sent, holder) = tokio::try_join!(biased; publish, broadcast, send, look_up)?;
-    assert_eq!((sent, holder), (1, Some(worker.id())));
+    assert_eq!((sent, holder), (1, Some(worker.id())), "{way:?}");
     new.shutdown().await;
 
+    let mut may_report_gap = is_warm;
     for number in 0..COUNT {
-        assert_eq!(subscriber.recv().await, Some(TopicEvent::Message(number)));
+        let mut event = subscriber.recv().await;
+        // What the job has published on its own is lost.
+        if event == Some(TopicEvent::Gap) && std::mem::take(&mut may_report_gap) {
+            event = subscriber.recv().await;
+        }
+        assert_eq!(event, Some(TopicEvent::Message(number)), "{way:?}");
         let next = broadcasts.recv().await;
         assert!(matches!(next, Some(partisan_tokio::messaging::Broadcast::Message(_))));
     }
@@ -130,10 +137,10 @@ fn on_tokio_a_job_that_uses_its_cluster_at_once_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_tcp_a_job_that_uses_its_cluster_at_once_loses_nothing() -> Outcome {
-    for way in [Way::Join, Way::Discover] {
+    for (way, is_warm) in [(Way::Join, true), (Way::Discover, false)] {
         let (all, _) = Overlay::Mesh.nodes(&DriverConfig::default()).await?;
-        let new = newcomer(Overlay::Mesh, DriverConfig::default()).await?;
-        tokio::time::timeout(DEADLINE, job(&all, new, way, true, Duration::ZERO)).await??;
+        let new = newcomer(Overlay::Mesh, &all[0], DriverConfig::default()).await?;
+        tokio::time::timeout(DEADLINE, job(&all, new, way, is_warm, Duration::ZERO)).await??;
     }
     Ok(())
 }
@@ -239,6 +246,7 @@ fn on_tokio_readiness_can_be_awaited() {
 fn new_endpoint(network: &mut Network, overlay: Overlay) -> usize {
     let change = |options: &mut EndpointOptions| {
         options.config = overlay.config();
+        options.config.connections.handshake_timeout = 10 * SECOND;
         options.tags = newcomer_tags(overlay);
     };
     network.start(change).unwrap()
@@ -295,7 +303,7 @@ fn on_endpoints_each_accepted_broadcast_of_a_joining_node_outlives_its_shutdown(
 
         let new = new_endpoint(&mut network, overlay);
         let now = network.now();
-        network[new].join(now, Contact::at(Network::address(0))).unwrap();
+        let discovery = network[new].discover();
         let mut accepted = 0;
         for _ in 0..attempts {
             let broadcast = Broadcast { handler, key: Bytes::new(), payload: "early".into() };
@@ -304,10 +312,16 @@ fn on_endpoints_each_accepted_broadcast_of_a_joining_node_outlives_its_shutdown(
                 Err(error) => assert!(matches!(error, CommandError::QueueFull(_)), "{error}"),
             }
         }
+        network.run_for(2 * SECOND);
+
+        let now = network.now();
+        let found = (vec![Contact::at(Network::address(0))], Duration::MAX);
+        network[new].on_lookup(now, discovery, Ok(found));
         network[new].stop(now);
         network.run_for(30 * SECOND);
 
-        let arrived = std::iter::from_fn(|| network[home].recv_broadcast(handler)).count();
+        let arrived = std::iter::from_fn(|| network[home].recv_broadcast(handler));
+        let arrived = arrived.filter(|it| !matches!(it, Next::Missed(_))).count();
         assert!(accepted >= attempts.min(1_000));
         assert_eq!(arrived, accepted, "{overlay:?}");
     }

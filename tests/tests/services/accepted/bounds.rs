@@ -171,7 +171,7 @@ impl AsyncServer for Faulty {
 
 #[test]
 fn a_handler_that_panics_does_not_take_back_its_casts() {
-    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+    Sweep::new(0..1).once().allow_panics().run(async |simulation| -> Outcome {
         let cluster = cluster(&simulation, 2).await?;
         for host in [0, 1] {
             let server = suspended(cluster.node(host)).await?;

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::support::{HOUR, MINUTE, Outcome, SECOND, idle, ms, pass, start_unjoined};
 
-/// Starts each kind of first read at once. Returns the errors.
+/// Starts each kind of first read of groups at once. Returns the errors.
 async fn read_everything(node: Node) -> Outcome<Vec<String>> {
     fn read<'a, T>(
         name: &'static str,
@@ -40,10 +40,20 @@ async fn read_everything(node: Node) -> Outcome<Vec<String>> {
         read("changes", group.changes()),
         read("follow", group.follow()),
         read("send", group.send("hello")),
-        read("whereis", node.whereis_in_cluster("leader")),
-        read("register", node.register_in_cluster("clerk", process)),
     ];
     Ok(join_all(reads).await.into_iter().flatten().collect())
+}
+
+/// Makes each kind of request about names at once. They wait until a silent peer is down.
+async fn use_names(node: Node) -> Outcome {
+    let process = node.spawn(idle).await?;
+    let (found, registered) = tokio::join!(
+        biased;
+        node.whereis_in_cluster("leader"),
+        node.register_in_cluster("clerk", process)
+    );
+    assert_eq!((found, registered), (Ok(None), Ok(())));
+    Ok(())
 }
 
 /// Starts two nodes. The second falls silent as soon as they have met, so reads on the first wait.
@@ -51,8 +61,7 @@ async fn meet_silent_peer(simulation: &Simulation) -> Outcome<LocalCluster> {
     let config = Config { roster: true, ..Config::default() };
     let cluster = start_unjoined(simulation, 2, config).await?;
     let peer = cluster.node(1).id();
-    cluster.node(0).join(cluster.contact(1)).await?;
-    cluster.node(0).wait_until(MINUTE, |view| view.is_connected(peer)).await?;
+    cluster.node(0).sync_join(cluster.contact(1), MINUTE).await?;
     simulation.network().pause(peer);
     Ok(cluster)
 }
@@ -63,15 +72,18 @@ async fn read_with_pause(simulation: &Simulation, pause: Duration) -> Outcome<Du
     let node = cluster.node(0);
     let began = Instant::now();
     let reads = tokio::spawn(read_everything(node.clone()));
+    let names = tokio::spawn(use_names(node.clone()));
     pass(ms(200)).await;
-    assert!(!reads.is_finished());
+    assert!(!reads.is_finished() && !names.is_finished());
     simulation.network().pause(node.id());
     pass(pause).await;
     simulation.network().resume(node.id());
 
     let errors = reads.await??;
     assert!(errors.is_empty(), "after a pause of {pause:?}: {errors:#?}");
-    Ok(began.elapsed())
+    let took = began.elapsed();
+    names.await??;
+    Ok(took)
 }
 
 #[test]
@@ -118,7 +130,7 @@ fn a_pause_fails_no_first_read_of_an_endpoint() {
         let node = network.start(|options| options.config.roster = true).unwrap();
         let now = network.now();
         network[node].join(now, Contact::at(Network::address(peer))).unwrap();
-        while network[node].node().routes().peers().next().is_none() {
+        while network[node].node().is_joining() {
             assert!(network.step());
         }
 
@@ -135,7 +147,9 @@ fn a_pause_fails_no_first_read_of_an_endpoint() {
         assert_eq!(endpoint.take_outcome(&roster).map(|it| it.map(|all| all.len())), Some(Ok(1)));
         assert_eq!(endpoint.take_outcome(&members), Some(Ok(Vec::new())));
         assert_eq!(endpoint.take_outcome(&values), Some(Ok(Vec::new())));
-        assert_eq!(endpoint.take_outcome(&holder), Some(Ok(None)));
+
+        // The node knows nothing of the peer's names, so it must not say that this one is free.
+        assert!(!matches!(endpoint.take_outcome(&holder), Some(Ok(_))));
     }
 }
 

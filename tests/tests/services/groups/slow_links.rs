@@ -10,10 +10,10 @@ use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::process::{Process, SpawnOptions};
 use partisan_tokio::testing::LocalCluster;
-use partisan_tokio::{GroupError, Node};
+use partisan_tokio::{CallError, GroupError, Node};
 use tokio::time::Instant;
 
-use crate::support::{HOUR, MINUTE, Outcome, SECOND, count_bytes, ms, pass, start_unjoined};
+use crate::support::{HOUR, MINUTE, Outcome, SECOND, count_bytes, pass, start_unjoined};
 
 /// The size of a page of the test's groups, roughly.
 const PAGE_BYTES: usize = 50_000;
@@ -148,7 +148,7 @@ fn a_peer_that_repeats_its_first_page_does_not_keep_names_waiting() {
 }
 
 #[test]
-fn a_node_whose_peer_is_silent_registers_a_name_after_three_seconds() {
+fn a_new_node_whose_peer_never_sends_its_names_fails_to_register_one() {
     run(async |simulation| {
         let cluster = start_unjoined(&simulation, 2, Default::default()).await?;
         let (silent, joiner) = (cluster.node(0), cluster.node(1));
@@ -158,8 +158,9 @@ fn a_node_whose_peer_is_silent_registers_a_name_after_three_seconds() {
         joiner.sync_join(silent.spec().as_ref(), MINUTE).await?;
 
         let joined_at = Instant::now();
-        joiner.register_in_cluster("leader", process.id()).await?;
-        assert!((NAME_PATIENCE..NAME_PATIENCE + ms(50)).contains(&joined_at.elapsed()));
+        let registered = joiner.register_in_cluster("leader", process.id()).await;
+        assert_eq!(registered, Err(GroupError::Request(CallError::Timeout.into())));
+        assert!((MINUTE..MINUTE + SECOND).contains(&joined_at.elapsed()));
         Ok(())
     });
 }

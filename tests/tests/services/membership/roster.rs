@@ -65,7 +65,7 @@ fn a_first_read_waits_for_the_cluster() {
 }
 
 #[test]
-fn a_first_node_gets_an_answer_at_once_or_when_its_contacts_stay_silent() {
+fn a_first_node_gets_an_answer_at_once_or_when_its_contacts_have_failed() {
     run(async |simulation| {
         let cluster = start_unjoined(&simulation, 2, with_roster()).await.unwrap();
         let began = Instant::now();
@@ -75,7 +75,7 @@ fn a_first_node_gets_an_answer_at_once_or_when_its_contacts_stay_silent() {
         cluster.node(0).join(contact(99)).await.unwrap();
         for _ in 0..2 {
             assert_eq!(cluster.node(0).roster().await.unwrap().len(), 1);
-            assert_eq!(began.elapsed().as_secs(), 3);
+            assert_eq!(began.elapsed(), ms(20));
         }
     });
 }

@@ -210,6 +210,7 @@ async fn membership(task: &Task) -> Outcome {
         node.live().await;
         (node.delay_ready(), node.ready().await).1;
         node.ready().await;
+        node.wait_until_ready(SECOND).await;
         node.metrics_text().await.is_empty();
         node.trace_calls(|_| None, |_, _| {});
     }

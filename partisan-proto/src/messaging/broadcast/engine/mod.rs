@@ -159,7 +159,10 @@ impl Engine {
 
     fn retire_flows(&mut self, cx: &mut Env<'_>) {
         let handing_over = self.handing_over(cx);
-        let is_needed = |origin| self.repair.has_gap(origin) || handing_over.contains(&origin);
+        let joining = cx.routes.is_joining.then_some(cx.me.instance);
+        let is_needed = |origin| {
+            self.repair.has_gap(origin) || handing_over.contains(&origin) || joining == Some(origin)
+        };
         for (origin, supplier) in self.flow.retire_flows(cx, &self.log, is_needed) {
             self.trees.on_supplier_ended(cx, origin, supplier);
             self.repair.on_supplier_ended(cx);

@@ -67,6 +67,8 @@ pub(super) struct CatchUp {
     /// peers and members, so before it an empty `awaited` means nothing.
     has_begun: bool,
     is_overdue: bool,
+    /// The time since `since`, counted in ticks so that a pause of this node adds nothing.
+    silence: Duration,
 }
 
 /// A peer that has not answered.
@@ -111,6 +113,7 @@ impl CatchUp {
             has_compared: false,
             has_begun: false,
             is_overdue: false,
+            silence: Duration::ZERO,
         }
     }
 
@@ -279,11 +282,16 @@ impl Replication {
     pub(super) fn poll_peers(&mut self, cx: &mut Context<'_>) {
         let Some(catch_up) = &mut self.catch_up else { return };
         let tick = if catch_up.is_overdue { RETRY_INTERVAL } else { TICK };
-        if catch_up.is_overdue && cx.now.since(catch_up.since) >= MAX_SILENCE {
+        catch_up.silence = (catch_up.silence + tick).min(cx.now.since(catch_up.since));
+        if catch_up.is_overdue && catch_up.silence >= MAX_SILENCE {
             cx.emit(Output::NamesOverdue);
         }
+        let is_overdue = catch_up.is_overdue;
         for poll in catch_up.due_polls(cx) {
-            self.poll_peer(cx, poll);
+            // The repair of a gap asks for the same, and backs off.
+            if !(is_overdue && poll.is_repeat && self.gaps.owners().any(|it| it == poll.node)) {
+                self.poll_peer(cx, poll);
+            }
         }
         self.schedule(cx, tick, Timer::PollPeers);
     }

@@ -27,8 +27,14 @@ fn connected(peers: &[u64]) -> Server {
         connect(&mut server, *peer);
         broadcast(&mut server, announced(*peer).since(NodeId::from_u64(*peer), 0).unwrap());
     }
+    server.advance(TICK);
+    for from in peers.iter().copied().map(NodeId::from_u64) {
+        let receipt = RecordPart::empty(announced(from.as_u64()).state(from).unwrap());
+        server.message(GroupNews::Answer { from, parts: vec![receipt], more: false }.write());
+    }
     // The new sessions end the requests of the catch-up.
     server.advance(4 * SECOND);
+    assert!(!server.actor().engine().server().replication.awaits_names());
     peers.iter().for_each(|peer| connect(&mut server, *peer));
     server.advance(7 * SECOND);
     server.take_effects();

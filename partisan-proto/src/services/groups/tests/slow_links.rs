@@ -84,6 +84,19 @@ fn joined(peers: &[u64]) -> Server {
     server
 }
 
+/// A server that has caught up once, was isolated, and now has a session to the owner.
+fn rejoined() -> Server {
+    let mut server = joined(&[8]);
+    let mut first = Peer::new(NodeId::from_u64(8), records(8));
+    for _ in 0..7 {
+        run(&mut server, SECOND, &mut [&mut first]);
+        first.answer_all(&mut server);
+    }
+    server.signal(crate::Signal::NodeDown { instance: instance(8), reason: CloseReason::Stopped });
+    connect(&mut server, 5);
+    server
+}
+
 /// A server whose catch-up with the owner is over.
 fn settled() -> Server {
     let mut server = joined(&[5]);
@@ -280,7 +293,7 @@ fn broadcasts_keep_names_waiting_only_while_a_page_may_be_queued_behind_them() {
     // The peer is silent, sends one page, or sends that page twice.
     for (pages, seconds) in [(0, 3), (1, 63), (2, 3)] {
         let mut owner = Peer::owner(4);
-        let mut server = joined(&[5]);
+        let mut server = rejoined();
         let lookup = look_up(&mut server);
         run(&mut server, millis(220), &mut [&mut owner]);
         let request = owner.requests[0].clone();
@@ -304,7 +317,7 @@ fn broadcasts_keep_names_waiting_only_while_a_page_may_be_queued_behind_them() {
 #[test]
 fn a_repeated_page_does_not_keep_names_waiting_even_with_a_new_member_in_it() {
     let mut owner = owner(2 * PAGE);
-    let mut server = joined(&[5]);
+    let mut server = rejoined();
     let lookup = look_up(&mut server);
     for serial in 0..4 {
         server.advance(millis(if serial == 0 { 200 } else { 900 }));

@@ -91,9 +91,9 @@ fn group_sends_and_publications_do_not_wait_for_a_member() {
         let group = node.group("all").await?;
         let topic = node.topic::<u8>("news").await?;
         contact.group("all").await?;
-        silent.sync_join(cluster.contact(0), TIMEOUT).await?;
-        simulation.network().cut(node.id(), silent.id());
         node.sync_join(cluster.contact(0), TIMEOUT).await?;
+        simulation.network().cut(node.id(), silent.id());
+        silent.sync_join(cluster.contact(0), TIMEOUT).await?;
         group.follow().await?.wait_for(|members| members.contains(&member.id())).await?;
 
         // The group's message is relayed, long before the first dial fails.
