@@ -17,6 +17,7 @@ mod deliveries;
 mod discovery;
 mod endpoint;
 mod erlang;
+mod fingerprints;
 mod handshake;
 mod host;
 mod messages;
@@ -42,6 +43,7 @@ pub use channels::channels;
 pub use discovery::discovery;
 pub use endpoint::{endpoint, tls};
 pub use erlang::{erlang_machine, erlang_term};
+pub use fingerprints::fingerprints;
 pub use handshake::handshake;
 pub use host::host;
 pub use messages::messages;
@@ -69,6 +71,7 @@ pub const TARGETS: &[Target] = &[
     ("broadcasts", broadcasts),
     ("references", references),
     ("messages", messages),
+    ("fingerprints", fingerprints),
     ("processes", processes),
     ("monitors", monitors),
     ("host", host),

@@ -10,7 +10,7 @@ use partisan_proto::config::CallConfig;
 use partisan_proto::driver::call::{CallDriver, CallRoute, CallTable, Calls, Deadline};
 use partisan_proto::interface::{Call, Lane, Request, Servant, Server};
 use partisan_proto::types::{
-    CallError, ConnectionId, Duration, Failure, Instance, ReplyTo, RequestId, Serial,
+    CallError, ConnectionId, Duration, Encoded, Failure, Instance, ReplyTo, RequestId, Serial,
 };
 use partisan_proto::wire::{Frame, ProcessAt, ReplyHeader, RequestHeader, ServerAt};
 use partisan_proto::{CommandError, ExitReason, Incarnation, Instant, NodeId, ProcessId};
@@ -231,9 +231,9 @@ impl CallDriver for &mut Real {
         Ok(())
     }
 
-    fn complete(&mut self, caller: RequestId, call: ReplyTo, outcome: Result<Bytes, CallError>) {
+    fn complete(&mut self, caller: RequestId, call: ReplyTo, outcome: Result<Encoded, CallError>) {
         assert_eq!(caller, call.request, "the outcome of another call");
-        self.outside.effects.push(Effect::Outcome(caller, outcome));
+        self.outside.effects.push(Effect::Outcome(caller, outcome.map(|reply| reply.bytes)));
     }
 
     fn lane(&self, to: NodeId, lane: Lane, _: usize) -> Result<ConnectionId, CommandError> {

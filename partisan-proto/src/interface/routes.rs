@@ -553,6 +553,14 @@ impl Routes {
         self.has_session(node)
     }
 
+    /// Whether the peer reads the fingerprint of a call or reply, in a frame of this length. For drivers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn takes_fingerprint(&self, node: NodeId, bytes: usize) -> bool {
+        matches!(self.peers.get(node), Some(Route::Up { features, routes, .. })
+            if u64::from(*features) & crate::wire::FEATURE_FINGERPRINTS != 0 && bytes <= routes.max_frame as usize)
+    }
+
     /// Whether the receiver at this destination applies backpressure.
     #[must_use]
     pub fn is_held(&self, node: NodeId, destination: &Destination) -> bool {

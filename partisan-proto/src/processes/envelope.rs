@@ -16,7 +16,7 @@
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::types::{write_behind, write_stored};
+use crate::types::{Encoded, write_behind, write_stored};
 
 /// The first bytes of a cast. No UTF-8 text begins with them.
 const CAST: [u8; 8] = [0xFF, b'g', b'c', 1, 0x6B, 0xD2, 0xF0, 0x9E];
@@ -65,6 +65,12 @@ pub(super) fn is_timer(payload: &[u8]) -> bool {
 
 pub(super) fn call(request: &impl Serialize) -> Result<Bytes, postcard::Error> {
     write_behind(&[CALL], request)
+}
+
+/// Like [`call`], with the fingerprint of the call.
+#[inline]
+pub(super) fn encoded_call(request: &impl Serialize) -> Result<Encoded, postcard::Error> {
+    Encoded::write_behind(&[CALL], request)
 }
 
 pub(super) fn system(request: &impl Serialize) -> Result<Bytes, postcard::Error> {

@@ -2,6 +2,8 @@
 //!
 //! Malformed input for a recursive type could otherwise overflow the stack. The protocol's own
 //! types are not recursive, so they bypass the adapter.
+//!
+//! The same adapter shows each serde call to a [`Check`], because a second one would double the generic code.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,30 +14,76 @@ use serde::de::{
 };
 
 use super::depth::{Depth, TOO_DEEP};
+use super::fingerprint::Kind;
 
 /// Wraps a deserializer, and in turn each visitor, access and seed that can reach a nested value.
-pub(crate) struct Limited<T> {
+pub(crate) struct Limited<T, C = ()> {
     inner: T,
     depth: Depth,
+    check: C,
 }
+
+/// What the elements of a container are.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Shape {
+    Sequence,
+    Tuple,
+    Fields(&'static [&'static str]),
+    Variants(&'static [&'static str]),
+}
+
+/// Observes the serde calls that decode a value. `()` ignores them.
+pub(super) trait Check: Copy {
+    #[inline]
+    fn on_kind(&self, _: Kind) {}
+
+    /// The check for the contents of a container.
+    #[inline]
+    fn within(self, _: Shape) -> Self {
+        self
+    }
+
+    /// The next element of the container is decoded.
+    #[inline]
+    fn on_element(&mut self) {}
+
+    /// Decodes the identifier of a variant.
+    #[inline]
+    fn variant<'de, S: DeserializeSeed<'de>, D: Deserializer<'de>>(
+        self,
+        seed: S,
+        from: D,
+    ) -> Result<S::Value, D::Error> {
+        seed.deserialize(from)
+    }
+}
+
+impl Check for () {}
 
 impl<T> Limited<T> {
     #[inline]
     pub(crate) fn new(inner: T) -> Self {
-        Self { inner, depth: Depth::default() }
+        Self::checking(inner, ())
+    }
+}
+
+impl<T, C: Copy> Limited<T, C> {
+    #[inline]
+    pub(super) fn checking(inner: T, check: C) -> Self {
+        Self { inner, depth: Depth::default(), check }
     }
 
     /// Wraps `inner` at the current depth.
     #[inline]
-    fn wrap<U>(&self, inner: U) -> Limited<U> {
-        Limited { inner, depth: self.depth }
+    fn wrap<U>(&self, inner: U) -> Limited<U, C> {
+        Limited { inner, depth: self.depth, check: self.check }
     }
 
     /// Wraps `inner` one level deeper, or fails if that exceeds the limit.
     #[inline]
-    fn wrap_nested<U, E: Error>(&self, inner: U) -> Result<Limited<U>, E> {
+    fn wrap_nested<U, E: Error>(&self, inner: U) -> Result<Limited<U, C>, E> {
         match self.depth.descend() {
-            Some(depth) => Ok(Limited { inner, depth }),
+            Some(depth) => Ok(Limited { inner, depth, check: self.check }),
             None => Err(E::custom(TOO_DEEP)),
         }
     }
@@ -43,50 +91,56 @@ impl<T> Limited<T> {
 
 /// Forwards the methods for scalars. For ignored values, the format itself limits the depth.
 macro_rules! leaves {
-    ($($method:ident)*) => {
+    ($($method:ident $(=> $kind:ident)?,)*) => {
         $(#[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+            $(self.check.on_kind(Kind::$kind);)?
             self.inner.$method(visitor)
         })*
     };
 }
 
 macro_rules! containers {
-    ($($method:ident($($name:ident: $type:ty),*))*) => {
+    ($($method:ident($($name:ident: $type:ty),*) $(=> $kind:ident)? $(, within $shape:expr)?;)*) => {
         $(#[inline]
         fn $method<V: Visitor<'de>>(
             self,
             $($name: $type,)*
             visitor: V,
         ) -> Result<V::Value, Self::Error> {
-            let visitor = self.wrap(Visit(visitor));
+            $(self.check.on_kind(Kind::$kind);)?
+            let check = self.check$(.within($shape))?;
+            let visitor = Limited { inner: Visit(visitor), depth: self.depth, check };
             self.inner.$method($($name,)* visitor)
         })*
     };
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Limited<D> {
+impl<'de, D: Deserializer<'de>, C: Check> Deserializer<'de> for Limited<D, C> {
     type Error = D::Error;
 
     leaves! {
-        deserialize_bool deserialize_char deserialize_f32 deserialize_f64
-        deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
-        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
-        deserialize_str deserialize_string deserialize_bytes deserialize_byte_buf
-        deserialize_unit deserialize_identifier deserialize_ignored_any
+        deserialize_bool => Bool, deserialize_f32 => F32, deserialize_f64 => F64,
+        deserialize_i8 => I8, deserialize_i16 => Signed, deserialize_i32 => Signed,
+        deserialize_i64 => Signed, deserialize_i128 => Signed,
+        deserialize_u8, deserialize_u16 => Unsigned, deserialize_u32 => Unsigned,
+        deserialize_u64 => Unsigned, deserialize_u128 => Unsigned,
+        deserialize_char => Sequence, deserialize_str => Sequence, deserialize_string => Sequence,
+        deserialize_bytes => Sequence, deserialize_byte_buf => Sequence,
+        deserialize_unit, deserialize_identifier, deserialize_ignored_any,
     }
 
     containers! {
-        deserialize_any()
-        deserialize_option()
-        deserialize_seq()
-        deserialize_map()
-        deserialize_tuple(len: usize)
-        deserialize_unit_struct(name: &'static str)
-        deserialize_newtype_struct(name: &'static str)
-        deserialize_tuple_struct(name: &'static str, len: usize)
-        deserialize_struct(name: &'static str, fields: &'static [&'static str])
-        deserialize_enum(name: &'static str, variants: &'static [&'static str])
+        deserialize_any();
+        deserialize_option() => Option;
+        deserialize_seq() => Sequence, within Shape::Sequence;
+        deserialize_map() => Sequence, within Shape::Tuple;
+        deserialize_tuple(len: usize), within Shape::Tuple;
+        deserialize_unit_struct(name: &'static str);
+        deserialize_newtype_struct(name: &'static str);
+        deserialize_tuple_struct(name: &'static str, len: usize), within Shape::Tuple;
+        deserialize_struct(name: &'static str, fields: &'static [&'static str]), within Shape::Fields(fields);
+        deserialize_enum(name: &'static str, variants: &'static [&'static str]), within Shape::Variants(variants);
     }
 
     #[inline]
@@ -107,7 +161,7 @@ macro_rules! visits {
     };
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Limited<Visit<V>> {
+impl<'de, V: Visitor<'de>, C: Check> Visitor<'de> for Limited<Visit<V>, C> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -163,7 +217,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Limited<Visit<V>> {
     }
 }
 
-impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Limited<S> {
+impl<'de, S: DeserializeSeed<'de>, C: Check> DeserializeSeed<'de> for Limited<S, C> {
     type Value = S::Value;
 
     #[inline]
@@ -173,7 +227,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Limited<S> {
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Limited<A> {
+impl<'de, A: SeqAccess<'de>, C: Check> SeqAccess<'de> for Limited<A, C> {
     type Error = A::Error;
 
     #[inline]
@@ -182,7 +236,11 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Limited<A> {
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
         let seed = self.wrap(seed);
-        self.inner.next_element_seed(seed)
+        let element = self.inner.next_element_seed(seed);
+        if let Ok(Some(_)) = element {
+            self.check.on_element();
+        }
+        element
     }
 
     #[inline]
@@ -191,7 +249,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Limited<A> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Limited<A> {
+impl<'de, A: MapAccess<'de>, C: Check> MapAccess<'de> for Limited<A, C> {
     type Error = A::Error;
 
     #[inline]
@@ -200,13 +258,19 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Limited<A> {
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
         let seed = self.wrap(seed);
-        self.inner.next_key_seed(seed)
+        let key = self.inner.next_key_seed(seed);
+        if let Ok(Some(_)) = key {
+            self.check.on_element();
+        }
+        key
     }
 
     #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
         let seed = self.wrap(seed);
-        self.inner.next_value_seed(seed)
+        let value = self.inner.next_value_seed(seed);
+        self.check.on_element();
+        value
     }
 
     #[inline]
@@ -215,27 +279,39 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Limited<A> {
     }
 }
 
-impl<'de, A: EnumAccess<'de>> EnumAccess<'de> for Limited<A> {
+impl<'de, A: EnumAccess<'de>, C: Check> EnumAccess<'de> for Limited<A, C> {
     type Error = A::Error;
-    type Variant = Limited<A::Variant>;
+    type Variant = Limited<A::Variant, C>;
 
     #[inline]
     fn variant_seed<S: DeserializeSeed<'de>>(
         self,
         seed: S,
     ) -> Result<(S::Value, Self::Variant), A::Error> {
-        let Self { inner, depth } = self;
-        let (name, inner) = inner.variant_seed(seed)?;
-        Ok((name, Limited { inner, depth }))
+        let Self { inner, depth, check } = self;
+        let (name, inner) = inner.variant_seed(Identifier(seed, check))?;
+        Ok((name, Limited { inner, depth, check }))
     }
 }
 
-impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Limited<A> {
+/// The seed of a variant's identifier.
+struct Identifier<S, C>(S, C);
+
+impl<'de, S: DeserializeSeed<'de>, C: Check> DeserializeSeed<'de> for Identifier<S, C> {
+    type Value = S::Value;
+
+    #[inline]
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<S::Value, D::Error> {
+        self.1.variant(self.0, from)
+    }
+}
+
+impl<'de, A: VariantAccess<'de>, C: Check> VariantAccess<'de> for Limited<A, C> {
     type Error = A::Error;
 
     containers! {
-        tuple_variant(len: usize)
-        struct_variant(fields: &'static [&'static str])
+        tuple_variant(len: usize), within Shape::Tuple;
+        struct_variant(fields: &'static [&'static str]), within Shape::Fields(fields);
     }
 
     #[inline]

@@ -7,6 +7,7 @@ mod depth;
 mod error;
 pub(crate) mod escape;
 mod exit_reason;
+mod fingerprint;
 mod id;
 pub(crate) mod limited;
 pub(crate) mod log;
@@ -42,6 +43,9 @@ pub use error::{
     TlsError,
 };
 pub use exit_reason::{ExitReason, MAX_REASON, ReasonBytes, ReasonText};
+pub use fingerprint::NotRead;
+#[doc(hidden)]
+pub use fingerprint::{Encoded, Fingerprint};
 pub use id::{
     ChannelId, ChannelName, ClusterName, ConnectionId, Epoch, HandlerId, HandlerName, Incarnation,
     Instance, LabelId, LabelName, MessageId, NAME_LIMIT, NodeId, NodeName, ProcessName, Tag,

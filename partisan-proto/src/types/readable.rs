@@ -12,6 +12,12 @@ use postcard::ser_flavors::Flavor;
 use serde::{Serialize, Serializer, ser};
 
 use super::depth::Depth;
+use super::fingerprint::{Kind, Record};
+
+/// Where the bytes of a value go, and what observes its serde calls.
+pub(super) trait Output: Flavor {
+    fn record(&self) -> &impl Record;
+}
 
 /// The `type_name`s of dynamically typed values, which need a self-describing format.
 const UNTYPED: [&str; 4] = [
@@ -29,19 +35,21 @@ const UNTYPED: [&str; 4] = [
 /// - dynamically typed values such as those of JSON
 ///
 /// It returns [`Error::SerdeSerCustom`] for values that exceed the [`Depth`] limit.
-pub(super) struct Readable<'a, F: Flavor>(&'a mut postcard::Serializer<F>, Depth);
+pub(super) struct Readable<'a, F: Output>(&'a mut postcard::Serializer<F>, Depth);
 
 /// The elements or fields of a value.
-pub(super) struct Elements<'a, F: Flavor> {
+pub(super) struct Elements<'a, F: Output> {
     to: &'a mut postcard::Serializer<F>,
     depth: Depth,
     /// Whether the next element is the first field of a struct.
     is_first_field: bool,
+    /// How many named fields are written.
+    position: u32,
 }
 
 /// Writes a value, if it can be read back.
 #[inline]
-pub(super) fn write<T: Serialize + ?Sized, F: Flavor>(
+pub(super) fn write<T: Serialize + ?Sized, F: Output>(
     to: &mut postcard::Serializer<F>,
     depth: Depth,
     value: &T,
@@ -57,15 +65,15 @@ fn descend(depth: Depth) -> Result<Depth, Error> {
     depth.descend().ok_or(Error::SerdeSerCustom)
 }
 
-impl<'a, F: Flavor> Elements<'a, F> {
+impl<'a, F: Output> Elements<'a, F> {
     #[inline]
     fn new(to: &'a mut postcard::Serializer<F>, above: Depth) -> Result<Self, Error> {
-        Ok(Self { to, depth: descend(above)?, is_first_field: false })
+        Ok(Self { to, depth: descend(above)?, is_first_field: false, position: 0 })
     }
 
     #[inline]
     fn fields(to: &'a mut postcard::Serializer<F>, above: Depth) -> Result<Self, Error> {
-        Ok(Self { to, depth: descend(above)?, is_first_field: true })
+        Ok(Self { to, depth: descend(above)?, is_first_field: true, position: 0 })
     }
 
     #[inline]
@@ -73,30 +81,52 @@ impl<'a, F: Flavor> Elements<'a, F> {
         write(self.to, self.depth, value)
     }
 
+    /// Writes an element of a tuple, or a map's key or value.
+    #[inline]
+    fn write_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        self.write(value)?;
+        self.to.output.record().on_kind(Kind::Element);
+        Ok(())
+    }
+
     /// Writes a field of a struct.
     ///
     /// For `#[serde(tag)]`, the derived code passes the tag as a bare `str` or as a private serde
     /// type. Ordinary string fields are passed as `String` or `&str`, so the two can be told apart.
     #[inline]
-    fn write_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+    fn write_field<T: Serialize + ?Sized>(
+        &mut self,
+        name: &'static str,
+        value: &T,
+    ) -> Result<(), Error> {
         let is_tag = |name: &str| name == "str" || name.ends_with("::AdjacentlyTaggedEnumVariant");
         if core::mem::take(&mut self.is_first_field) && is_tag(type_name::<T>()) {
             return Err(Error::WontImplement);
         }
-        self.write(value)
+        self.to.output.record().on_field(self.position, name);
+        self.position += 1;
+        self.write_element(value)
+    }
+}
+
+impl<F: Output> Readable<'_, F> {
+    #[inline]
+    fn record(&self) -> &impl Record {
+        self.0.output.record()
     }
 }
 
 macro_rules! primitives {
-    ($($name:ident: $type:ty),* $(,)?) => {
+    ($($name:ident: $type:ty $(=> $kind:ident)?),* $(,)?) => {
         $(#[inline]
         fn $name(self, value: $type) -> Result<(), Error> {
+            $(self.record().on_kind(Kind::$kind);)?
             self.0.$name(value)
         })*
     };
 }
 
-impl<'a, F: Flavor> Serializer for Readable<'a, F> {
+impl<'a, F: Output> Serializer for Readable<'a, F> {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Elements<'a, F>;
@@ -108,32 +138,34 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
     type SerializeStructVariant = Elements<'a, F>;
 
     primitives! {
-        serialize_bool: bool,
-        serialize_i8: i8,
-        serialize_i16: i16,
-        serialize_i32: i32,
-        serialize_i64: i64,
-        serialize_i128: i128,
+        serialize_bool: bool => Bool,
+        serialize_i8: i8 => I8,
+        serialize_i16: i16 => Signed,
+        serialize_i32: i32 => Signed,
+        serialize_i64: i64 => Signed,
+        serialize_i128: i128 => Signed,
         serialize_u8: u8,
-        serialize_u16: u16,
-        serialize_u32: u32,
-        serialize_u64: u64,
-        serialize_u128: u128,
-        serialize_f32: f32,
-        serialize_f64: f64,
-        serialize_char: char,
-        serialize_str: &str,
-        serialize_bytes: &[u8],
+        serialize_u16: u16 => Unsigned,
+        serialize_u32: u32 => Unsigned,
+        serialize_u64: u64 => Unsigned,
+        serialize_u128: u128 => Unsigned,
+        serialize_f32: f32 => F32,
+        serialize_f64: f64 => F64,
+        serialize_char: char => Sequence,
+        serialize_str: &str => Sequence,
+        serialize_bytes: &[u8] => Sequence,
         serialize_unit_struct: &'static str,
     }
 
     #[inline]
     fn serialize_none(self) -> Result<(), Error> {
+        self.record().on_kind(Kind::Option);
         self.0.serialize_none()
     }
 
     #[inline]
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
+        self.record().on_kind(Kind::Option);
         // Postcard writes this byte, and then the value.
         self.0.serialize_u8(1)?;
         write(self.0, descend(self.1)?, value)
@@ -151,6 +183,7 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
         index: u32,
         variant: &'static str,
     ) -> Result<(), Error> {
+        self.record().on_variant(index, variant);
         self.0.serialize_unit_variant(name, index, variant)
     }
 
@@ -171,12 +204,14 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
         variant: &'static str,
         value: &T,
     ) -> Result<(), Error> {
+        self.record().on_variant(index, variant);
         self.0.serialize_unit_variant(name, index, variant)?;
         write(self.0, descend(self.1)?, value)
     }
 
     #[inline]
     fn serialize_seq(self, len: Option<usize>) -> Result<Elements<'a, F>, Error> {
+        self.record().on_kind(Kind::Sequence);
         Elements::new(self.0.serialize_seq(len)?, self.1)
     }
 
@@ -202,11 +237,13 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
         variant: &'static str,
         len: usize,
     ) -> Result<Elements<'a, F>, Error> {
+        self.record().on_variant(index, variant);
         Elements::new(self.0.serialize_tuple_variant(name, index, variant, len)?, self.1)
     }
 
     #[inline]
     fn serialize_map(self, len: Option<usize>) -> Result<Elements<'a, F>, Error> {
+        self.record().on_kind(Kind::Sequence);
         Elements::new(self.0.serialize_map(len)?, self.1)
     }
 
@@ -223,11 +260,13 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
         variant: &'static str,
         len: usize,
     ) -> Result<Elements<'a, F>, Error> {
+        self.record().on_variant(index, variant);
         Elements::new(self.0.serialize_struct_variant(name, index, variant, len)?, self.1)
     }
 
     #[inline]
     fn collect_str<T: Display + ?Sized>(self, value: &T) -> Result<(), Error> {
+        self.record().on_kind(Kind::Sequence);
         self.0.collect_str(value)
     }
 
@@ -238,14 +277,14 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
 }
 
 macro_rules! elements {
-    ($($trait:ident::$method:ident),* $(,)?) => {
-        $(impl<F: Flavor> ser::$trait for Elements<'_, F> {
+    ($($trait:ident::$method:ident => $write:ident),* $(,)?) => {
+        $(impl<F: Output> ser::$trait for Elements<'_, F> {
             type Ok = ();
             type Error = Error;
 
             #[inline]
             fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-                self.write(value)
+                self.$write(value)
             }
 
             #[inline]
@@ -257,24 +296,24 @@ macro_rules! elements {
 }
 
 elements! {
-    SerializeSeq::serialize_element,
-    SerializeTuple::serialize_element,
-    SerializeTupleStruct::serialize_field,
-    SerializeTupleVariant::serialize_field,
+    SerializeSeq::serialize_element => write,
+    SerializeTuple::serialize_element => write_element,
+    SerializeTupleStruct::serialize_field => write_element,
+    SerializeTupleVariant::serialize_field => write_element,
 }
 
-impl<F: Flavor> ser::SerializeMap for Elements<'_, F> {
+impl<F: Output> ser::SerializeMap for Elements<'_, F> {
     type Ok = ();
     type Error = Error;
 
     #[inline]
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        self.write(key)
+        self.write_element(key)
     }
 
     #[inline]
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        self.write(value)
+        self.write_element(value)
     }
 
     #[inline]
@@ -285,17 +324,17 @@ impl<F: Flavor> ser::SerializeMap for Elements<'_, F> {
 
 macro_rules! fields {
     ($($trait:ident),*) => {
-        $(impl<F: Flavor> ser::$trait for Elements<'_, F> {
+        $(impl<F: Output> ser::$trait for Elements<'_, F> {
             type Ok = ();
             type Error = Error;
 
             #[inline]
             fn serialize_field<T: Serialize + ?Sized>(
                 &mut self,
-                _: &'static str,
+                name: &'static str,
                 value: &T,
             ) -> Result<(), Error> {
-                self.write_field(value)
+                self.write_field(name, value)
             }
 
             #[inline]

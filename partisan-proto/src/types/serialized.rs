@@ -10,7 +10,8 @@ use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 
 use super::depth::Depth;
-use super::readable;
+use super::fingerprint::Record;
+use super::readable::{self, Output};
 
 /// Values up to this many bytes are serialized into a buffer on the stack.
 const MAX_INLINE_LEN: usize = 256;
@@ -63,12 +64,31 @@ pub fn write_stored(
     value: &(impl Serialize + ?Sized),
     store: fn(&[u8]) -> Bytes,
 ) -> Result<Bytes, postcard::Error> {
-    let output = Spilling { short: &mut [0; MAX_INLINE_LEN], len: 0, long: Vec::new() };
+    Ok(write_with::<()>(prefix, value, store)?.0)
+}
+
+/// Like [`write_behind`], and shows the value's serde calls to a new `R`.
+#[inline]
+pub(super) fn write_recorded<R: Record + Default>(
+    prefix: &[u8],
+    value: &(impl Serialize + ?Sized),
+) -> Result<(Bytes, R), postcard::Error> {
+    write_with(prefix, value, copy)
+}
+
+#[inline]
+fn write_with<R: Record + Default>(
+    prefix: &[u8],
+    value: &(impl Serialize + ?Sized),
+    store: fn(&[u8]) -> Bytes,
+) -> Result<(Bytes, R), postcard::Error> {
+    let short = &mut [0; MAX_INLINE_LEN];
+    let output = Spilling { short, len: 0, long: Vec::new(), record: R::default() };
     let mut serializer = postcard::Serializer { output };
     serializer.output.try_extend(prefix)?;
     readable::write(&mut serializer, Depth::default(), value)?;
-    let Spilling { short, len, long } = serializer.output;
-    Ok(if long.is_empty() { store(&short[..len]) } else { long.into() })
+    let Spilling { short, len, long, record } = serializer.output;
+    Ok((if long.is_empty() { store(&short[..len]) } else { long.into() }, record))
 }
 
 /// Serializes a value, as [`write_behind`] does without a prefix.
@@ -113,6 +133,13 @@ pub(crate) fn append_flat(buffer: &mut Vec<u8>, value: &impl Serialize) {
 /// Appends to a vector by whole slices. Postcard's own flavor for that iterates over the bytes.
 struct Appending<'a>(&'a mut Vec<u8>);
 
+impl Output for Appending<'_> {
+    #[inline]
+    fn record(&self) -> &impl Record {
+        &()
+    }
+}
+
 impl Flavor for Appending<'_> {
     type Output = ();
 
@@ -144,14 +171,15 @@ pub(super) fn extend(buffer: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Collects bytes on the stack, and spills to the heap when they outgrow that buffer.
-struct Spilling<'a> {
+struct Spilling<'a, R> {
     short: &'a mut [u8; MAX_INLINE_LEN],
     len: usize,
     /// All bytes, once they are too many for `short`.
     long: Vec<u8>,
+    record: R,
 }
 
-impl Spilling<'_> {
+impl<R> Spilling<'_, R> {
     #[cold]
     fn spill(&mut self, bytes: &[u8]) {
         // Reserve extra, so that a few fields after a long one do not double the buffer.
@@ -161,7 +189,14 @@ impl Spilling<'_> {
     }
 }
 
-impl Flavor for Spilling<'_> {
+impl<R: Record> Output for Spilling<'_, R> {
+    #[inline]
+    fn record(&self) -> &impl Record {
+        &self.record
+    }
+}
+
+impl<R> Flavor for Spilling<'_, R> {
     type Output = ();
 
     #[inline]

@@ -87,6 +87,7 @@ pub use app::{AppHeader, Destination, DestinationName, MAX_APP_HEADER, encode_ap
 pub use batch::FEATURE_BROADCAST_BATCHES;
 pub(crate) use batch::{BatchBuilder, BatchCursor, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};
 pub use broadcast::{BroadcastMessage, FEATURE_DIRECT_NEWS, MAX_BROADCAST_HEADER, MAX_KEY};
+pub(crate) use call::FEATURE_FINGERPRINTS;
 pub use call::{
     FEATURE_TIMEOUTS, FEATURE_TRACES, MAX_REQUEST_HEADER, ReplyHeader, RequestHeader, ServerAt,
 };

@@ -222,7 +222,11 @@ fn show(frame: &Frame) -> String {
             header.take_timeout();
             format!("Request({header:?}, {} bytes)", payload.len())
         }
-        Frame::Reply { header, payload } => format!("Reply({header:?}, {} bytes)", payload.len()),
+        Frame::Reply { header, payload } => {
+            let mut header = header.clone();
+            header.request = header.call();
+            format!("Reply({header:?}, {} bytes)", payload.len())
+        }
         Frame::Hello(hello) => format!(
             "Hello({} incarnation {} for {:?} channel {} lane {} epoch {})",
             hello.name, hello.incarnation, hello.expected, hello.channel, hello.lane, hello.epoch.0

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use partisan_proto::driver::services::RunningTimeout;
 use partisan_proto::processes::client::{Request, ServiceError};
-use partisan_proto::types::{CallError, Failure, Target};
+use partisan_proto::types::{CallError, Encoded, Failure, Target};
 use partisan_proto::{Duration, ProcessId};
 use tokio::task::{JoinSet, coop};
 
@@ -50,10 +50,13 @@ impl Node {
         // A request may take several calls. `on_answer` returns `None` until it is complete.
         loop {
             let call = match request.write(self.id) {
-                Ok((server, payload, timeout)) => match request.running_timeout() {
-                    Some(timeout) => self.call_while_running(server, payload, timeout),
-                    None => self.call_service(server, payload, timeout),
-                },
+                Ok((server, bytes, timeout)) => {
+                    let payload = Encoded { bytes, fingerprint: request.fingerprint() };
+                    match request.running_timeout() {
+                        Some(timeout) => self.call_while_running(server, payload, timeout),
+                        None => self.call_service(server, payload, timeout),
+                    }
+                }
                 Err(error) => return Ok(Err(error)),
             };
             let answer = match call.await {
@@ -61,7 +64,7 @@ impl Node {
                 Err(RequestError::Call(error)) => Err(error),
                 Err(error) => return Err(error),
             };
-            if let Some(outcome) = request.on_answer(answer, (self.id, &is_down)) {
+            if let Some(outcome) = request.on_encoded_answer(answer, (self.id, &is_down)) {
                 return Ok(outcome);
             }
         }
@@ -71,9 +74,9 @@ impl Node {
     fn call_service(
         &self,
         server: Target,
-        payload: Bytes,
+        payload: Encoded,
         timeout: Duration,
-    ) -> Boxed<'_, Result<Bytes, RequestError>> {
+    ) -> Boxed<'_, Result<Encoded, RequestError>> {
         Boxed::new(self.call_untraced(server.into(), payload, timeout.into()))
     }
 
@@ -81,9 +84,9 @@ impl Node {
     fn call_while_running(
         &self,
         server: Target,
-        payload: Bytes,
+        payload: Encoded,
         mut timeout: RunningTimeout,
-    ) -> Boxed<'_, Result<Bytes, RequestError>> {
+    ) -> Boxed<'_, Result<Encoded, RequestError>> {
         // A task of the node counts the steps, because the caller may have no timers, and a
         // simulated pause may not stop it. Dropping the set ends that task.
         let steps = self.driver.machine.task(TaskKind::Node, async move {

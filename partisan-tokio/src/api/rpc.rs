@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use partisan_proto::driver::built_in::{
     IS_ALIVE, PROCESS_INFO, PROCESSES, SPAWN, SpawnRequest, WHEREIS,
 };
 use partisan_proto::driver::call::SharedCallers;
 use partisan_proto::interface::{Call, Lane, ProcessAct, Server};
 use partisan_proto::processes::behaviour::supervisor::Place;
-use partisan_proto::types::{CallError, Failure, RequestId, write_whole};
+use partisan_proto::types::{CallError, Encoded, Failure, RequestId, write_whole};
 use partisan_proto::{CommandError, ExitReason, NodeId, ProcessId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -134,7 +135,8 @@ impl Node {
         Fut: Future<Output = Result<Bytes, Failure>> + Send + 'static,
     {
         let run = Contained::new("a function", run);
-        self.driver.add_function(name, Arc::new(move |payload| Box::pin(run(payload))))
+        let function = move |payload: Encoded| run(payload.bytes).map_ok(Encoded::from);
+        self.driver.add_function(name, Arc::new(move |payload| Box::pin(function(payload))))
     }
 
     /// Removes a registered function. Calls in progress go on, and queued casts still run. Returns
@@ -220,7 +222,8 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<(), RequestError> {
         self.budget.spend().await;
-        let payload = write_whole(argument).map_err(RequestError::Encode)?;
+        let Encoded { bytes: payload, fingerprint } =
+            Encoded::write(argument).map_err(RequestError::Encode)?;
         let server = function(node, name)?;
         let options = options.into();
         let (timeout, lane) = (options.timeout, options.lane());
@@ -238,7 +241,7 @@ impl Node {
         self.in_order().await;
         own.gone().map_or(Ok(()), Err)?;
         let request = RequestId::of_cast(own.id.serial, own.number());
-        let call = Call { request, server, payload, timeout, lane };
+        let call = (Call { request, server, payload, timeout, lane }, fingerprint);
         let is_cast = true;
         let mut cast = PendingCall::any(Arc::clone(&self.driver), &self.order, call, is_cast).await;
         // A cast has an outcome only if it was rejected.

@@ -7,11 +7,10 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use partisan_proto::driver::fast_path::{LanePicker, SendPath};
 use partisan_proto::driver::queues::Share;
 use partisan_proto::interface::{Lane, Server};
-use partisan_proto::types::{CallError, Failure, HandlerId};
+use partisan_proto::types::{CallError, Encoded, Failure, HandlerId};
 use partisan_proto::wire::{AppHeader, Destination, FRAME_PREFIX};
 use partisan_proto::{ChannelId, CommandError, Instant, NodeId};
 use tokio::sync::OwnedMutexGuard;
@@ -187,7 +186,7 @@ impl Driver {
     }
 
     /// Logs an `rpc_cast` that has failed. One that was not sent, or found no capacity, counts as lost.
-    pub(crate) fn on_cast_outcome(&self, server: &Server, outcome: &Result<Bytes, CallError>) {
+    pub(crate) fn on_cast_outcome(&self, server: &Server, outcome: &Result<Encoded, CallError>) {
         let Server::Function(to, function) = server else { return };
         let cause = match outcome {
             Err(CallError::NotSent(error)) => return self.on_cast_lost(*to, &error.clone().into()),

@@ -6,9 +6,11 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use partisan_proto::types::{CallError, Failure};
 use partisan_tokio::behaviour::{
     AsyncContext, AsyncServer, AsyncServerProcess, Never, Protocol, ServerRef, StartOptions,
 };
+use partisan_tokio::calls::RequestError;
 use partisan_tokio::leases::{LeaseError, Leases};
 use partisan_tokio::messaging::{Broadcast, Broadcasts, Destination, Overflow, SendReliable};
 use partisan_tokio::process::{Input, Process, SpawnOptions};
@@ -23,11 +25,15 @@ use crate::{Outcome, node};
 
 /// The interval between two items of one feature for one peer.
 const INTERVAL: Duration = Duration::from_millis(80);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Enough keys that each host gets one.
 const KEYS: u32 = 32;
 /// The process that takes plain, acknowledged and group messages.
 const RECEIVER: &str = "receiver";
 const SERVER: &str = "echo";
+/// The function that passes its argument on to the next node's [`FUNCTION`], without decoding it.
+const FORWARDER: &str = "forward";
+const FUNCTION: &str = "identity";
 
 #[derive(Clone, Debug)]
 struct Application {
@@ -57,6 +63,7 @@ pub(crate) async fn start(
     let echo = Echo { application: application.clone(), activation: None };
     let named = StartOptions::default().name(SERVER.parse()?);
     node.start_server_with(named, AsyncServerProcess::of_async(echo)).await?;
+    application.register_functions(nodes)?;
     let group = node.group("everyone").await?;
     group.join_with(receiver.id(), &application.journal.author).await?;
     let topic = node.topic("news").await?;
@@ -91,6 +98,38 @@ pub(crate) async fn start(
 }
 
 impl Application {
+    fn register_functions(&self, nodes: usize) -> Outcome {
+        self.node.register_function(FUNCTION, async |item: Item| Ok::<_, ()>(item))?;
+        let node = self.node.clone();
+        let next = id((self.journal.author.node + 1) % nodes);
+        self.node.register_function_bytes(FORWARDER, move |payload| {
+            let node = node.clone();
+            async move {
+                let reply = node.rpc_bytes(next, FUNCTION, payload, FORWARD_TIMEOUT).await;
+                reply.map_err(|error| match error {
+                    RequestError::Call(CallError::Failed(failure)) => failure,
+                    _ => Failure::Overloaded,
+                })
+            }
+        })?;
+        Ok(())
+    }
+
+    /// A restart may fail a forwarded request, but never makes it unreadable.
+    async fn call_through(&self, peer: usize) -> Outcome {
+        let item = self.journal.new_item(Feature::Calls);
+        loop {
+            match self.node.rpc::<_, Item>(id(peer), FORWARDER, &item, FORWARD_TIMEOUT).await {
+                Ok(reply) if reply != item => return Err(format!("{item} became {reply}").into()),
+                Err(
+                    error @ (RequestError::Decode(_)
+                    | RequestError::Call(CallError::Failed(Failure::NotUnderstood))),
+                ) => return Err(format!("a forwarded request: {error}").into()),
+                _ => sleep(INTERVAL).await,
+            }
+        }
+    }
+
     async fn await_ready(&self) -> Outcome {
         while self.node.ready().await.is_err() {
             for error in self.node.joins().await?.into_iter().filter_map(|it| it.last_failure) {
@@ -110,6 +149,7 @@ impl Application {
             self.send_messages(peer),
             self.send_acknowledged(peer),
             self.call(peer),
+            self.call_through(peer),
             self.compete_for_lease(peer, leases),
         )?;
         Ok(())

@@ -10,6 +10,7 @@ mod corpora;
 mod drivers;
 mod endpoint;
 mod examples;
+mod fingerprints;
 mod guide;
 mod house_rules;
 mod interfaces;

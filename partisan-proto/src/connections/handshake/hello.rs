@@ -14,8 +14,8 @@ use crate::types::{
     ChannelId, Epoch, Incarnation, Instance, Misbehaviour, NodeId, NodeSpec, Nonces, Refusal, Seed,
 };
 use crate::wire::{
-    BASELINE_FEATURES, FEATURE_BROADCAST_BATCHES, FEATURE_FETCH, FEATURE_ON_DEMAND,
-    FEATURE_SECRET_PROOFS, FEATURE_TLS, Hello, Role, VersionRange,
+    BASELINE_FEATURES, FEATURE_BROADCAST_BATCHES, FEATURE_FETCH, FEATURE_FINGERPRINTS,
+    FEATURE_ON_DEMAND, FEATURE_SECRET_PROOFS, FEATURE_TLS, Hello, Role, VersionRange,
 };
 
 /// What all handshakes of a node share: the source of its hellos and proofs.
@@ -102,6 +102,7 @@ impl Identity {
             versions: VersionRange::OURS,
             features: BASELINE_FEATURES
                 | FEATURE_FETCH
+                | FEATURE_FINGERPRINTS
                 | FEATURE_SECRET_PROOFS
                 | u64::from(of.dial_kind)
                 | self.discovery.features(cx)

@@ -13,8 +13,8 @@ use super::{Report, SystemRequest, envelope};
 use crate::interface::{Lane, Server, Signal};
 use crate::processes::ActorContext;
 use crate::types::{
-    CallError, Duration, Failure, NodeId, NotWritten, ProcessId, ProcessName, Reference, ReplyTo,
-    Target,
+    CallError, Duration, Encoded, Failure, NodeId, NotRead, NotWritten, ProcessId, ProcessName,
+    Reference, ReplyTo, Target,
 };
 
 /// A serializable value that calls, casts and replies can carry, like a term in Erlang.
@@ -116,7 +116,7 @@ pub enum AnswerError {
     #[error(transparent)]
     Call(#[from] CallError),
     /// The reply did not decode, because the server runs another version of the protocol.
-    #[error("the answer is of another type: {0}")]
+    #[error("the answer is of another type: {}", NotRead(.0))]
     Decode(postcard::Error),
 }
 
@@ -194,7 +194,13 @@ impl<P: Protocol> ServerRef<P> {
         call: &P::Call,
         timeout: Option<Duration>,
     ) -> Result<Pending<P::Reply>, postcard::Error> {
-        Ok(self.send_request(cx, Self::write_call(call)?, timeout))
+        let call = Self::encode_call(call)?;
+        if !cx.checks_types() {
+            return Ok(self.send_request(cx, call.bytes, timeout));
+        }
+        let number = cx.call_encoded(self.target.clone().into(), call, timeout, self.routed_lane());
+        cx.expect_reply::<P::Reply>(number);
+        Ok(Pending::new(number))
     }
 
     /// Sends a cast from an actor. If the server does not exist, the cast is lost.
@@ -250,6 +256,16 @@ impl<P: Protocol> ServerRef<P> {
         envelope::call(call)
     }
 
+    /// Like [`ServerRef::write_call`], with the call's fingerprint. For drivers.
+    ///
+    /// # Errors
+    /// If it does not serialize.
+    #[doc(hidden)]
+    #[inline]
+    pub fn encode_call(call: &P::Call) -> Result<Encoded, postcard::Error> {
+        envelope::encoded_call(call)
+    }
+
     /// Encodes a cast: the payload of a message.
     ///
     /// # Errors
@@ -296,7 +312,8 @@ impl<R: Term> Pending<R> {
         self.number
     }
 
-    /// Returns the result of this call if the signal completes it.
+    /// Returns the result of this call if the signal completes it. If the server has written its reply as
+    /// another type of the same layout, the error is [`Failure::NotUnderstood`].
     #[must_use]
     pub fn answer(&self, signal: &Signal) -> Option<Result<R, AnswerError>> {
         match signal {
@@ -339,11 +356,14 @@ impl<R: Term> Caller<R> {
     /// the caller gets [`Failure::NotUnderstood`], and this node [reports](Report::ReplyNotEncoded)
     /// the cause.
     pub fn reply(&self, cx: &mut ActorContext<'_>, reply: &R) {
-        let reply = Self::write(reply).map_err(|error| {
-            report_unencoded_reply(cx, core::any::type_name::<R>(), &error);
-            Failure::NotUnderstood
-        });
-        cx.reply(self.reply_to, reply);
+        match Encoded::write(reply) {
+            Ok(reply) if cx.checks_types() => cx.reply_encoded(self.reply_to, reply),
+            Ok(reply) => cx.reply(self.reply_to, Ok(reply.bytes)),
+            Err(error) => {
+                report_unencoded_reply(cx, core::any::type_name::<R>(), &error);
+                cx.reply(self.reply_to, Err(Failure::NotUnderstood));
+            }
+        }
     }
 
     /// Encodes a reply.

@@ -110,6 +110,7 @@ mod chunks;
 mod class;
 mod counters;
 mod ended;
+mod fingerprints;
 mod followers;
 mod functions;
 mod go_away;
@@ -132,11 +133,10 @@ mod wait;
 use alloc::vec::Vec;
 use core::ops::DerefMut;
 
-use bytes::Bytes;
-
 pub(crate) use self::callers::Callers;
-pub use self::callers::SharedCallers;
+pub use self::callers::{RequestMetadata, SharedCallers};
 pub(crate) use self::ended::{ask_which_ended, read_ended};
+pub use self::fingerprints::SharedAnswers;
 pub use self::followers::follower_bytes;
 pub use self::functions::{CastAdmission, FunctionLimit, FunctionPermit};
 pub(crate) use self::queue::Take;
@@ -148,8 +148,8 @@ pub use self::trace::HandlerObserver;
 pub use crate::interface::call_counters::{CallCounters, ServerKind};
 use crate::interface::{Lane, Request};
 use crate::types::{
-    CallError, ChannelId, CommandError, ConnectionId, Duration, Failure, Instance, Instant, NodeId,
-    ReplyTo, Serial, TraceParent,
+    CallError, ChannelId, CommandError, ConnectionId, Duration, Encoded, Failure, Fingerprint,
+    Instance, Instant, NodeId, ReplyTo, Serial, TraceParent,
 };
 use crate::wire::{CallFrame, Frame, ServerAt};
 pub(crate) use class::CallClass;
@@ -197,7 +197,12 @@ pub trait CallDriver {
     fn serve(&mut self, request: Request) -> Result<(), Failure>;
 
     /// Gives a caller the outcome of its call.
-    fn complete(&mut self, caller: Self::Caller, call: ReplyTo, outcome: Result<Bytes, CallError>);
+    fn complete(
+        &mut self,
+        caller: Self::Caller,
+        call: ReplyTo,
+        outcome: Result<Encoded, CallError>,
+    );
 
     /// Called when a peer has refused a cast whose caller already has its timeout.
     fn on_late_refusal(&mut self, _peer: NodeId) {}
@@ -223,6 +228,16 @@ pub trait CallDriver {
     /// The trace context of the call that is being made.
     fn trace(&self) -> Option<TraceParent> {
         None
+    }
+
+    /// The fingerprint of the request or the reply that is being sent.
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        None
+    }
+
+    /// See `Routes::takes_fingerprint`.
+    fn takes_fingerprint(&self, _peer: NodeId, _bytes: usize) -> bool {
+        false
     }
 
     /// See [`Routes::awaits_session`](crate::interface::Routes::awaits_session).

@@ -140,7 +140,8 @@ impl ServerQueue {
                 Turn::Begin(None)
             }
             wait if serving.take == Take::Seen => {
-                wait.into_iter().for_each(|wait| wait.keeps_error = true);
+                // The wrapper may pass on another payload.
+                wait.into_iter().for_each(|it| (it.keeps_error, it.fingerprint) = (true, None));
                 Turn::Begin(None)
             }
             // The fast path for most local calls, which avoids reading the clock.

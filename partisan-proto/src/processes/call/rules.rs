@@ -18,8 +18,8 @@ use super::{CallDriver, CallRoute, Deadline, callers, ended};
 use crate::interface::{Call, Lane, Request, Servant};
 use crate::processes::envelope::{RequestKind, request_kind};
 use crate::types::{
-    CallError, CommandError, ConnectionId, ExitReason, Failure, Incarnation, Instance, NodeId,
-    ProcessId, ReplyTo, RequestId, Serial,
+    CallError, CommandError, ConnectionId, Encoded, ExitReason, Failure, Incarnation, Instance,
+    NodeId, ProcessId, ReplyTo, RequestId, Serial,
 };
 use crate::wire::{Frame, ReplyHeader, RequestHeader, ServerAt};
 
@@ -68,6 +68,7 @@ impl<D: CallDriver> Calls<D> {
 
     /// Handles a request from a peer. A request with the ID of an open one is ignored.
     pub fn on_request(&mut self, route: CallRoute, mut header: RequestHeader, mut payload: Bytes) {
+        let fingerprint = header.take_fingerprint(&mut payload);
         let trace = header.take_trace(&mut payload);
         let limit = header.take_timeout().map_or(Limit::Unknown, Limit::from);
         let RequestHeader { birth, request, to } = header;
@@ -79,6 +80,7 @@ impl<D: CallDriver> Calls<D> {
         let is_for_library = is_of_library(&to);
         let mut wait =
             Wait::new(Some(self.0.now()), if is_built_in(&to) { Limit::Exempt } else { limit });
+        wait.fingerprint = fingerprint;
         let purpose = Purpose::of(&to, &payload);
         let may_be_chunk = matches!(to, ServerAt::Process(_));
         let servant = self.find(to);
@@ -129,8 +131,9 @@ impl<D: CallDriver> Calls<D> {
         reply_to: ReplyTo,
         result: Result<Bytes, Failure>,
     ) {
+        let fingerprint = self.0.fingerprint();
         if reply_to.node == self.0.instance().node {
-            return self.finish(reply_to, None, result);
+            return self.finish(reply_to, None, result.map(|bytes| Encoded { bytes, fingerprint }));
         }
 
         let now = self.0.now();
@@ -141,7 +144,7 @@ impl<D: CallDriver> Calls<D> {
             None => table.is_abandoned(&reply_to),
         };
         let request_route = served.as_ref().and_then(|call| call.route);
-        let wait = served.map_or(Wait::EXEMPT, |call| call.wait);
+        let wait = Wait { fingerprint, ..served.map_or(Wait::EXEMPT, |call| call.wait) };
         let is_overloaded = request_route.is_some() && is_overload(&result);
         let reply = Outgoing { address: reply_to, message: CallMessage::Reply(result), wait };
         if is_caller_gone {
@@ -187,11 +190,12 @@ impl<D: CallDriver> Calls<D> {
     }
 
     /// Handles a reply from a peer.
-    pub fn on_reply(&mut self, route: CallRoute, header: ReplyHeader, payload: Bytes) {
+    pub fn on_reply(&mut self, route: CallRoute, mut header: ReplyHeader, mut payload: Bytes) {
         let me = self.0.instance().node;
         if header == ReplyHeader::GO_AWAY {
             return self.0.remote_table().ledger.on_go_away(me, route, &payload);
         }
+        let fingerprint = header.take_fingerprint(&mut payload);
         let ReplyHeader { birth, request, failure } = header;
         if (birth, request.owner) == (Incarnation::NONE, PROBE_OWNER) {
             return self.on_probe_reply(route, request.number);
@@ -199,7 +203,11 @@ impl<D: CallDriver> Calls<D> {
 
         let address = ReplyTo { node: me, birth, request };
         self.0.remote_table().ledger.on_received(route, address, failure.as_ref());
-        self.finish(address, Some(route), failure.map_or(Ok(payload), Err));
+        self.finish(
+            address,
+            Some(route),
+            failure.map_or(Ok(Encoded { bytes: payload, fingerprint }), Err),
+        );
     }
 
     /// Cancels a call. The caller gets no outcome.
@@ -385,7 +393,7 @@ impl<D: CallDriver> Calls<D> {
                 // The node itself replies to this built-in function.
                 Some(Servant::Function(name)) if name.as_str() == ended::FUNCTION => {
                     let reply = ended::respond(&payload, |request| self.0.is_open(request));
-                    self.0.complete(caller, address, Ok(reply));
+                    self.0.complete(caller, address, Ok(reply.into()));
                 }
                 Some(servant) => {
                     self.make_local((request, servant, payload), (deadline, wait), caller)
@@ -396,6 +404,7 @@ impl<D: CallDriver> Calls<D> {
 
         let mut wait = Wait { chunk_sender, can_spread, ..Wait::new(Some(now), limit) };
         let is_for_library = is_of_library(&to);
+        wait.fingerprint = self.0.fingerprint().filter(|_| !is_for_library);
         let purpose = Purpose::of(&to, &payload);
         wait.is_of_library = purpose != Purpose::Other
             && purpose.is_of_library(&self.0.table(), Some(request.owner));
@@ -405,8 +414,7 @@ impl<D: CallDriver> Calls<D> {
         let mut outgoing = Outgoing { address, message: CallMessage::Request(to, payload), wait };
         self.add_trace(node, lane, &mut outgoing);
 
-        let frame = outgoing.to_frame(|| now);
-        let bytes = frame.payload_frame_len();
+        let bytes = outgoing.to_frame(|| now).payload_frame_len();
         let route = match self.route_or_wait(node, lane, bytes, &outgoing) {
             Ok(route) => route,
             Err(error) => return self.reject(address, caller, CallError::NotSent(error)),
@@ -428,7 +436,8 @@ impl<D: CallDriver> Calls<D> {
             return self.defer(route, outgoing);
         }
 
-        match self.0.send_borrowed(route, frame) {
+        self.add_fingerprint(route, &mut outgoing);
+        match self.0.send_borrowed(route, outgoing.to_frame(|| now)) {
             Ok(()) => self.on_request_sent(route, address),
             Err(error) if is_temporary(&error) => self.defer(route, outgoing),
             Err(CommandError::NoSuchConnection(_)) => self.fail_unsent(route, &outgoing),
@@ -444,6 +453,7 @@ impl<D: CallDriver> Calls<D> {
         (deadline, mut wait): (Option<Deadline>, Wait),
         caller: D::Caller,
     ) {
+        wait.fingerprint = self.0.fingerprint();
         wait.may_be_system = may_be_system(&payload);
         let may_be_chunk = true;
         wait.keeps_error = is_of_stream(request.owner, may_be_chunk, wait.limit, &payload);
@@ -581,7 +591,7 @@ impl<D: CallDriver> Calls<D> {
         &mut self,
         mut address: ReplyTo,
         reply_route: Option<CallRoute>,
-        result: Result<Bytes, Failure>,
+        result: Result<Encoded, Failure>,
     ) {
         let mut table = self.0.table();
         let Some(call) = table.end_by_reply(&mut address) else {
@@ -613,7 +623,7 @@ impl<D: CallDriver> Calls<D> {
         address: ReplyTo,
         Ended { caller, route, .. }: Ended<D::Caller>,
         reply_route: Option<CallRoute>,
-        outcome: Result<Bytes, CallError>,
+        outcome: Result<Encoded, CallError>,
     ) {
         if let Some(route) = route.filter(|route| Some(*route) != reply_route) {
             self.withdraw(route, address);
@@ -635,7 +645,8 @@ impl<D: CallDriver> Calls<D> {
         self.send_unblocked(route, outgoing);
     }
 
-    fn send_unblocked(&mut self, route: CallRoute, outgoing: Outgoing) {
+    fn send_unblocked(&mut self, route: CallRoute, mut outgoing: Outgoing) {
+        self.add_fingerprint(route, &mut outgoing);
         if !self.try_send(route, &outgoing) {
             self.defer(route, outgoing);
         }
@@ -686,7 +697,8 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    fn defer(&mut self, route: CallRoute, outgoing: Outgoing) {
+    fn defer(&mut self, route: CallRoute, mut outgoing: Outgoing) {
+        self.add_fingerprint(route, &mut outgoing);
         let now = self.0.now();
         if self.0.table().defer(now, route, outgoing) {
             self.0.on_blocked(route);
@@ -716,7 +728,7 @@ const fn process_of(servant: &Servant) -> Option<Serial> {
     }
 }
 
-const fn is_overload(result: &Result<Bytes, Failure>) -> bool {
+const fn is_overload<T>(result: &Result<T, Failure>) -> bool {
     matches!(result, Err(Failure::Overloaded))
 }
 

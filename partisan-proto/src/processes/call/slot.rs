@@ -13,16 +13,14 @@
 use core::mem;
 use core::num::NonZeroU64;
 
-use bytes::Bytes;
-
 use super::open::OpenCall;
 use super::rules::may_be_system;
 use super::wait::{Stage, Wait};
-use super::{CallTable, Deadline, Serving, Take, Turn};
-use crate::types::{Duration, Failure, Instance, ReplyTo, RequestId, Serial, TraceParent};
+use super::{CallTable, Deadline, RequestMetadata, Serving, Take, Turn};
+use crate::types::{Duration, Failure, Fingerprint, Instance, ReplyTo, RequestId, Serial};
 
 /// Holds at most one call from a task to a process of the same node. `C` is the driver's handle of
-/// the caller. With a handle of one word, a slot and its lock fit into a cache line.
+/// the caller. With a handle of one word, a slot and its lock fit into two cache lines.
 ///
 /// A driver may call [`CallSlot::open`] and [`CallSlot::take_request`] only while the table that
 /// would adopt the call [allows it](CallTable::allows_slots).
@@ -40,6 +38,7 @@ struct SlottedCall<C> {
     server: Serial,
     caller: C,
     timeout_nanos: Option<NonZeroU64>,
+    fingerprint: Option<Fingerprint>,
     may_be_system: bool,
     is_taken: bool,
     is_seen: bool,
@@ -64,7 +63,7 @@ impl<C> CallSlot<C> {
         server: Serial,
         payload: &[u8],
         deadline: Option<Deadline>,
-        trace: Option<TraceParent>,
+        RequestMetadata { trace, fingerprint }: RequestMetadata,
         caller: C,
     ) -> Result<(), C> {
         let timeout_nanos = match deadline {
@@ -86,6 +85,7 @@ impl<C> CallSlot<C> {
             server,
             caller,
             timeout_nanos,
+            fingerprint,
             may_be_system,
             is_taken: false,
             is_seen: false,
@@ -110,10 +110,21 @@ impl<C> CallSlot<C> {
             .filter(|call| call.request == request && serving.take != Take::Postponed)?;
         if serving.take == Take::Seen {
             call.is_seen = true;
+            call.fingerprint = None;
             return Some(Turn::Begin(None));
         }
         call.is_taken = true;
         Some(Turn::Begin(call.timeout()))
+    }
+
+    /// Like [`CallTable::metadata_of`], for the call in this slot.
+    #[inline]
+    #[must_use]
+    pub fn metadata(&self) -> RequestMetadata {
+        RequestMetadata {
+            trace: None,
+            fingerprint: self.call.as_ref().and_then(|it| it.fingerprint),
+        }
     }
 
     /// Like [`CallTable::time_left`]. The outer `None` means that the slot does not hold the call.
@@ -126,7 +137,7 @@ impl<C> CallSlot<C> {
     /// Completes a call with this reply, and returns its caller. `None` if the reply must go to the
     /// table, which counts failures and late replies.
     #[inline]
-    pub fn on_reply(&mut self, request: RequestId, result: &Result<Bytes, Failure>) -> Option<C> {
+    pub fn on_reply<T>(&mut self, request: RequestId, result: &Result<T, Failure>) -> Option<C> {
         self.call.take_if(|call| call.request == request && result.is_ok()).map(|call| call.caller)
     }
 }
@@ -161,6 +172,7 @@ impl<C> CallTable<C> {
         let wait = Wait {
             stage: if call.is_taken { Stage::Taken(Duration::ZERO) } else { Stage::Queued },
             may_be_system: call.may_be_system,
+            fingerprint: call.fingerprint,
             keeps_error: call.is_seen,
             ..Wait::new(None, timeout.into())
         };
@@ -180,7 +192,7 @@ mod tests {
 
     use super::*;
     use crate::config::CallConfig;
-    use crate::types::{Incarnation, Instant, NodeId};
+    use crate::types::{Incarnation, Instant, NodeId, TraceParent};
 
     const ME: Instance = Instance { node: NodeId::from_u64(1), incarnation: Incarnation(1) };
     const SERVER: Serial = Serial(7);
@@ -188,7 +200,7 @@ mod tests {
     const ADDRESS: ReplyTo = ReplyTo { node: ME.node, birth: ME.incarnation, request: REQUEST };
     const OTHER: RequestId = RequestId { number: 4, ..REQUEST };
     const CALLER: u8 = 9;
-    const UNTRACED: Option<TraceParent> = None;
+    const UNTRACED: RequestMetadata = RequestMetadata { trace: None, fingerprint: None };
 
     fn slot(timeout: Option<Duration>) -> CallSlot<u8> {
         let mut slot = CallSlot::default();
@@ -218,7 +230,14 @@ mod tests {
 
         let trace = TraceParent::new([1; 16], [2; 8], 1);
         assert_eq!(
-            CallSlot::default().open(REQUEST, SERVER, b"", None, trace, CALLER),
+            CallSlot::default().open(
+                REQUEST,
+                SERVER,
+                b"",
+                None,
+                RequestMetadata { trace, ..UNTRACED },
+                CALLER
+            ),
             Err(CALLER)
         );
     }
@@ -227,10 +246,10 @@ mod tests {
     fn only_a_successful_reply_to_its_call_empties_a_slot_and_the_call_is_counted_once() {
         let mut slot = slot(None);
         assert_eq!(slot.take_request(OTHER, Serving::default()), None);
-        assert_eq!(slot.on_reply(OTHER, &Ok(Bytes::new())), None);
+        assert_eq!(slot.on_reply(OTHER, &Ok(())), None);
         assert_eq!(slot.on_reply(REQUEST, &Err(Failure::Overloaded)), None);
-        assert_eq!(slot.on_reply(REQUEST, &Ok(Bytes::new())), Some(CALLER));
-        assert_eq!(slot.on_reply(REQUEST, &Ok(Bytes::new())), None);
+        assert_eq!(slot.on_reply(REQUEST, &Ok(())), Some(CALLER));
+        assert_eq!(slot.on_reply(REQUEST, &Ok(())), None);
 
         // The second adoption must not count the call again.
         let mut table = CallTable::<u8>::with_expiry(CallConfig::default());

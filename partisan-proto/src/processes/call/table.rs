@@ -13,7 +13,7 @@ use super::open::{OpenCall, OpenCalls};
 use super::parked::Parked;
 use super::queue::{ServerQueue, Serving, Turn};
 use super::wait::{Stage, Wait};
-use super::{CallCounters, CallRoute, Deadline};
+use super::{CallCounters, CallRoute, Deadline, RequestMetadata};
 use crate::config::CallConfig;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::planted::Bug;
@@ -163,6 +163,15 @@ impl<C> CallTable<C> {
     #[must_use]
     pub fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent> {
         if self.traces.is_empty() { None } else { self.traces.get(request).copied() }
+    }
+
+    /// What has come beside the payload of a request that this node has received and not yet replied to.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn metadata_of(&self, request: &ReplyTo) -> RequestMetadata {
+        let fingerprint = self.open.get(request).and_then(|call| call.wait.fingerprint);
+        RequestMetadata { trace: self.trace_of(request), fingerprint }
     }
 
     /// Returns the number of open calls that this node has made, and the number that it serves.
@@ -541,7 +550,8 @@ impl<C> CallTable<C> {
 
         // Load shedding is off, so the message must not expire in the backlog.
         if matches!(self.queues, Queues::Off) {
-            outgoing.wait = Wait { is_traced: outgoing.wait.is_traced, ..Wait::EXEMPT };
+            let Wait { is_traced, has_trailing_fingerprint, .. } = outgoing.wait;
+            outgoing.wait = Wait { is_traced, has_trailing_fingerprint, ..Wait::EXEMPT };
         }
         self.backlog.push(now, route, outgoing);
         true

@@ -96,6 +96,10 @@ impl Handlers {
         Self { is_of_library, ..Self::default() }
     }
 
+    pub(super) const fn is_of_library(&self) -> bool {
+        self.is_of_library
+    }
+
     #[inline]
     pub(crate) fn begin(&mut self, server: ServerKind, parent: Option<TraceParent>) {
         self.end();

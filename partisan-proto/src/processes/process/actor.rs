@@ -582,6 +582,7 @@ impl<'a> ActorContext<'a> {
     /// Cancels a call. No reply to it arrives after this.
     #[doc(alias = "cancel")]
     pub fn abandon(&mut self, number: u64) {
+        self.fingerprints().into_iter().for_each(|it| it.forget(number));
         self.act(ProcessAct::Abandon { number });
     }
 

@@ -1,8 +1,9 @@
 //! Deadlines and load shedding for the requests that an actor handles.
 
 use super::{ActorContext, Input};
-use crate::processes::call::{Callers, ServerKind, Take, Turn};
-use crate::types::{Duration, Failure, ReplyTo, TraceParent};
+use crate::interface::Signal;
+use crate::processes::call::{Callers, RequestMetadata, ServerKind, Take, Turn};
+use crate::types::{Duration, Failure, ReplyTo};
 
 impl<'a> ActorContext<'a> {
     /// Returns the time until the caller of the current request times out. A handler can use this
@@ -51,9 +52,12 @@ impl<'a> ActorContext<'a> {
 
     /// Whether to pass this input to the actor. `false` for a request that is skipped or shed.
     #[inline]
-    pub(crate) fn admits(&mut self, input: &Input) -> bool {
+    pub(crate) fn admits(&mut self, input: &mut Input) -> bool {
         self.deadline = None;
-        let Some(callers) = &self.callers else { return true };
+        let Some(callers) = &mut self.callers else { return true };
+        if let Input::Signal(Signal::Answer { number, result }) = input {
+            callers.fingerprints.on_answer(*number, result);
+        }
         if callers.is_deferring {
             return match input {
                 Input::Request { reply_to, .. } if !callers.dequeues_all => {
@@ -73,12 +77,13 @@ impl<'a> ActorContext<'a> {
     /// not reply.
     #[inline]
     pub(crate) fn take_request(&mut self, request: ReplyTo, take: Take) -> bool {
-        let (turn, trace) = self.turn(&request, take);
+        let (turn, metadata) = self.turn(&request, take);
         match turn {
             Turn::Begin(left) => {
                 self.deadline = left.map(|left| self.now() + left);
                 if let Some(callers) = self.callers.as_mut().filter(|_| take == Take::First) {
-                    callers.handlers.begin(callers.serving.kind, trace);
+                    callers.fingerprints.request = metadata.fingerprint;
+                    callers.handlers.begin(callers.serving.kind, metadata.trace);
                 }
                 return true;
             }
@@ -117,11 +122,12 @@ impl<'a> ActorContext<'a> {
     }
 
     #[inline]
-    fn turn(&mut self, request: &ReplyTo, take: Take) -> (Turn, Option<TraceParent>) {
+    fn turn(&mut self, request: &ReplyTo, take: Take) -> (Turn, RequestMetadata) {
         let now = self.now();
         let me = self.me().serial;
-        self.callers
-            .as_mut()
-            .map_or((Turn::Begin(None), None), |it| it.take(now, me, request, take))
+        self.callers.as_mut().map_or_else(
+            || (Turn::Begin(None), RequestMetadata::default()),
+            |it| it.take(now, me, request, take),
+        )
     }
 }

@@ -36,8 +36,8 @@ use crate::processes::behaviour::{Never, Protocol};
 use crate::processes::description::{Decoder, Meaning, MessageKind, Payload};
 use crate::processes::overview::Role;
 use crate::types::{
-    Bounded, CallError, Duration, ExitReason, NodeId, ProcessId, ReplyTo, read_whole, write_behind,
-    write_whole,
+    Bounded, CallError, Duration, Encoded, ExitReason, NodeId, ProcessId, ReplyTo, read_whole,
+    write_behind, write_whole,
 };
 
 /// The first byte of a call to any behavior.
@@ -185,8 +185,18 @@ impl<P: Protocol> KeyedProtocol<P> {
     /// # Errors
     /// [`KeyedError::KeyTooLong`]; [`KeyedError::NotSent`] if the call does not serialize.
     pub fn write_call(key: &str, timeout: Duration, call: &P::Call) -> Result<Bytes, KeyedError> {
+        Ok(Self::encode_call(key, timeout, call)?.bytes)
+    }
+
+    /// Like [`KeyedProtocol::write_call`], with the fingerprint of `call`, which the router passes on.
+    pub(crate) fn encode_call(
+        key: &str,
+        timeout: Duration,
+        call: &P::Call,
+    ) -> Result<Encoded, KeyedError> {
         check_key(key)?;
-        let written = write_behind(&[CALL], &(key, timeout, call));
+        let head = crate::types::append(alloc::vec![CALL], &(key, timeout));
+        let written = head.and_then(|head| Encoded::write_behind(&head, call));
         written
             .map_err(|error| KeyedError::NotSent(format!("{}", crate::types::NotWritten(&error))))
     }
@@ -281,7 +291,7 @@ pub(super) fn write_outcome(outcome: Result<Bytes, KeyedError>) -> Bytes {
 }
 
 /// The inverse of [`write_outcome`]. An error that does not decode may be of a call that has run.
-pub(super) fn read_outcome(answer: &Bytes) -> Result<Bytes, KeyedError> {
+pub(in crate::services) fn read_outcome(answer: &Bytes) -> Result<Bytes, KeyedError> {
     if answer.first() == Some(&OK) {
         return Ok(answer.slice(1..));
     }

@@ -35,8 +35,8 @@ use crate::processes::overview::CallStats;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::sync::Mutex;
 use crate::types::{
-    CallError, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, ReplyTo,
-    write_whole,
+    CallError, CommandError, Duration, Encoded, ExitReason, Failure, Fingerprint, Instant, NodeId,
+    ProcessId, ReplyTo, write_whole,
 };
 
 /// The bounds of the exponential backoff between retries.
@@ -101,6 +101,7 @@ struct Call {
     reply_to: ReplyTo,
     /// Empty if another router only wants the server [located](Requests::locate_for).
     payload: Bytes,
+    fingerprint: Option<Fingerprint>,
     pool: Pool,
     arrived_at: Instant,
     deadline: Instant,
@@ -218,6 +219,7 @@ impl Requests {
                 let call = Call {
                     reply_to,
                     payload,
+                    fingerprint: cx.request_fingerprint(),
                     pool,
                     arrived_at,
                     deadline,
@@ -596,14 +598,15 @@ impl Requests {
             // Leave it to `Task::Expire`, whose error tells the caller that the call has not run.
             Some(call) if call.deadline <= cx.now() => return,
             Some(call) if cx.is_abandoned(&call.reply_to) => return self.forget(cx, id),
-            Some(Call { reply_to, payload, deadline, sent, .. }) => {
+            Some(Call { reply_to, payload, fingerprint, deadline, sent, .. }) => {
                 self.agenda.remove(*deadline, Task::Expire(id));
                 let timeout = Some(deadline.since(cx.now()));
                 let payload =
                     if entry.is_nested { nested_request(payload) } else { payload.clone() };
                 cx.set_trace(cx.trace_of(reply_to));
                 let lane = self.lanes.of(&entry.key);
-                let number = cx.call_on(Server::Process(server.into()), payload, timeout, lane);
+                let call = Encoded { bytes: payload, fingerprint: *fingerprint };
+                let number = cx.call_encoded(Server::Process(server.into()), call, timeout, lane);
                 cx.set_trace(None);
                 *sent.insert(number)
             }
@@ -766,6 +769,9 @@ impl Requests {
 
     fn finish(&mut self, cx: &mut ActorContext<'_>, id: u64, outcome: Result<Bytes, KeyedError>) {
         if let Some((key, call)) = self.remove(id) {
+            // Only the server's own reply has a fingerprint.
+            let fingerprint = call.sent.and_then(|number| cx.answer_fingerprint(number));
+            let outcome = outcome.map(|bytes| Encoded { bytes, fingerprint });
             self.answer(cx, call.reply_to, &key, outcome, call.is_counted);
         }
     }
@@ -792,7 +798,7 @@ impl Requests {
         cx: &mut ActorContext<'_>,
         to: ReplyTo,
         key: &str,
-        outcome: Result<Bytes, KeyedError>,
+        outcome: Result<Encoded, KeyedError>,
         is_counted: bool,
     ) {
         match &outcome {
@@ -800,7 +806,9 @@ impl Requests {
             Ok(_) => self.stats.lock().on_successes(1),
             Err(error) => self.stats.lock().on_failure(cx.now(), key, error.clone()),
         }
-        cx.reply(to, Ok(write_outcome(outcome)));
+        let fingerprint = outcome.as_ref().ok().and_then(|reply| reply.fingerprint);
+        let bytes = write_outcome(outcome.map(|reply| reply.bytes));
+        cx.reply_encoded(to, Encoded { bytes, fingerprint });
     }
 }
 

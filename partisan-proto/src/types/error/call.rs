@@ -87,7 +87,8 @@ impl core::fmt::Display for Failure {
             Self::NotUnderstood => f.write_str(
                 "the request does not match the type that the server expects; call a server with \
                  `node.server(..).call(..)` or a `ServerRef` instead of a plain `call`, and check \
-                 that both sides use the same type and version",
+                 that both sides use the same type and version; an integer literal needs its type, as in \
+                 `21_u32`",
             ),
         }
     }

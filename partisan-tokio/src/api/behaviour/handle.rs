@@ -13,7 +13,7 @@ use partisan_proto::interface::Lane;
 use partisan_proto::processes::behaviour::{
     Caller, Messages, Protocol, ServerRef, StateBytes, Status, SystemRequest, Term,
 };
-use partisan_proto::types::{Target, write_whole};
+use partisan_proto::types::{Encoded, Target, write_whole};
 use partisan_proto::wire::{Destination, ProcessAt};
 use partisan_proto::{ChannelId, CommandError, ExitReason, ProcessId};
 use serde::Serialize;
@@ -21,9 +21,7 @@ use serde::de::DeserializeOwned;
 
 use super::StopError;
 use crate::api::Node;
-use crate::api::calls::{
-    CallOptions, Method, RequestError, RequestHandle, as_bytes, decoded, reply_of,
-};
+use crate::api::calls::{CallOptions, Method, RequestError, RequestHandle, decoded, reply_of};
 use crate::api::process::Process;
 use crate::api::sending::SendOptions;
 use crate::driver::calls::PendingCall;
@@ -98,9 +96,13 @@ impl Process {
         server: &ServerHandle<P>,
         call: &P::Call,
     ) -> Result<P::Reply, RequestError> {
-        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
+        let payload = ServerRef::<P>::encode_call(call).map_err(RequestError::Encode)?;
         let target = server.reference().target().clone();
-        decoded(self.call_bytes(target, payload, server.options()).await?)
+        let from = (self.node(), self.state());
+        RequestHandle::send(from, target.into(), payload, server.options(), decoded)
+            .await?
+            .answer()
+            .await
     }
 }
 
@@ -227,7 +229,7 @@ impl<P: Protocol> ServerHandle<P> {
         options: CallOptions,
     ) -> Result<P::Reply, RequestError> {
         poll_fn(poll_debt).await;
-        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
+        let payload = ServerRef::<P>::encode_call(call).map_err(RequestError::Encode)?;
         let driver = &self.node.driver;
         let target = self.server.target();
 
@@ -261,7 +263,7 @@ impl<P: Protocol> ServerHandle<P> {
         call: &P::Call,
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<P::Reply>, RequestError> {
-        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
+        let payload = ServerRef::<P>::encode_call(call).map_err(RequestError::Encode)?;
         self.send_call(payload, options.into().or_lane(self.server.routed_lane())).await
     }
 
@@ -271,15 +273,15 @@ impl<P: Protocol> ServerHandle<P> {
         call: &P::Call,
         options: CallOptions,
     ) -> Result<P::Reply, RequestError> {
-        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
-        let payload = nested_request(&payload);
+        let payload = ServerRef::<P>::encode_call(call).map_err(RequestError::Encode)?;
+        let payload = Encoded { bytes: nested_request(&payload.bytes), ..payload };
         let target = self.server.target();
         decoded(call_in_order(&self.node, target, self.mailbox(), payload, options).await?)
     }
 
     async fn send_call<R: DeserializeOwned>(
         &self,
-        payload: Bytes,
+        payload: Encoded,
         options: CallOptions,
     ) -> Result<RequestHandle<R>, RequestError> {
         let mailbox = self.mailbox();
@@ -430,7 +432,7 @@ impl<P: Protocol> ServerHandle<P> {
         options: CallOptions,
     ) -> Result<R, RequestError> {
         let payload = request.write().map_err(RequestError::Encode)?;
-        self.send_call(payload, options).await?.answer().await
+        self.send_call(payload.into(), options).await?.answer().await
     }
 
     /// Makes the server handle only system requests until [`ServerHandle::resume`]
@@ -528,12 +530,12 @@ fn call_in_order<'a>(
     node: &'a Node,
     server: &'a Target,
     mailbox: Option<Cow<'a, Arc<MailboxQueue>>>,
-    payload: Bytes,
+    payload: Encoded,
     options: CallOptions,
-) -> Boxed<'a, Result<Bytes, RequestError>> {
+) -> Boxed<'a, Result<Encoded, RequestError>> {
     Boxed::new(async move {
         let to = (|| server.clone().into(), mailbox.as_deref());
         let from = (node, &node.driver.own);
-        RequestHandle::send_resolved(from, to, payload, options, as_bytes).await?.answer().await
+        RequestHandle::send_resolved(from, to, payload, options, Ok).await?.answer().await
     })
 }

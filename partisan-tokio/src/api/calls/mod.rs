@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::driver::host::Sender;
 use partisan_proto::interface::{Lane, Server};
-use partisan_proto::types::{Target, write_whole};
+use partisan_proto::types::{Encoded, Target};
 use partisan_proto::{ChannelId, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -158,21 +158,24 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<Bytes, RequestError> {
         let server = server.into();
-        if let Some(span) = self.client_span(&server) {
-            let call = self.call_untraced(server, request, options.into());
-            return span.run(call, RequestError::class, None).await;
-        }
-        self.call_untraced(server, request, options.into()).await
+        let span = self.client_span(&server);
+        let call = self.call_untraced(server, request.into(), options.into());
+        let reply = match span {
+            Some(span) => span.run(call, RequestError::class, None).await,
+            None => call.await,
+        };
+        as_bytes(reply?)
     }
 
     /// Like [`Node::call_bytes`], but opens no tracing span. The library's own calls use this.
     pub(crate) async fn call_untraced(
         &self,
         server: Server,
-        request: Bytes,
+        request: Encoded,
         options: CallOptions,
-    ) -> Result<Bytes, RequestError> {
-        self.send_request_bytes(server, request, options).await?.answer().await
+    ) -> Result<Encoded, RequestError> {
+        let from = (self, &self.driver.own);
+        RequestHandle::send(from, server, request, options, Ok).await?.answer().await
     }
 
     fn client_span(&self, server: &Server) -> Option<ClientSpan> {
@@ -215,7 +218,7 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<Bytes>, RequestError> {
         let from = (self, &self.driver.own);
-        RequestHandle::send(from, server.into(), request, options.into(), as_bytes).await
+        RequestHandle::send(from, server.into(), request.into(), options.into(), as_bytes).await
     }
 
     /// Sends all requests, then waits for each reply. Returns the results in the order of
@@ -226,7 +229,7 @@ impl Node {
         request: &T,
         options: CallOptions,
     ) -> Vec<(NodeId, Result<R, RequestError>)> {
-        let payload = write_whole(request);
+        let payload = Encoded::write(request);
         let mut pending = Vec::with_capacity(servers.len());
         for server in servers {
             let node = server.node();

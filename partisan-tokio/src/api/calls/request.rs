@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::interface::{Call, Server};
-use partisan_proto::types::{CallError, RequestId, write_whole};
+use partisan_proto::types::{CallError, Encoded, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -25,7 +25,7 @@ use crate::driver::processes::ProcessState;
 #[must_use = "dropping it cancels the request"]
 pub struct RequestHandle<R> {
     call: PendingCall<'static>,
-    read: fn(Bytes) -> Result<R, RequestError>,
+    read: fn(Encoded) -> Result<R, RequestError>,
 }
 
 impl<R: DeserializeOwned> RequestHandle<R> {
@@ -39,7 +39,7 @@ impl<R: DeserializeOwned> RequestHandle<R> {
         let server = server.into();
         let options = options.into();
         from.0.budget.spend().await;
-        let payload = write_whole(request).map_err(RequestError::Encode)?;
+        let payload = Encoded::write(request).map_err(RequestError::Encode)?;
         Self::send(from, server, payload, options, decoded).await
     }
 }
@@ -49,9 +49,9 @@ impl<R> RequestHandle<R> {
     pub(crate) async fn send(
         (node, caller): (&Node, &Arc<ProcessState>),
         server: Server,
-        payload: Bytes,
+        payload: Encoded,
         options: CallOptions,
-        read: fn(Bytes) -> Result<R, RequestError>,
+        read: fn(Encoded) -> Result<R, RequestError>,
     ) -> Result<Self, RequestError> {
         let mailbox = match &server {
             Server::Process(target) if target.node() == node.id => {
@@ -68,9 +68,9 @@ impl<R> RequestHandle<R> {
     pub(crate) async fn send_resolved(
         (node, caller): (&Node, &Arc<ProcessState>),
         (server, mailbox): (impl FnOnce() -> Server, Option<&Arc<MailboxQueue>>),
-        payload: Bytes,
+        payload: Encoded,
         options: CallOptions,
-        read: fn(Bytes) -> Result<R, RequestError>,
+        read: fn(Encoded) -> Result<R, RequestError>,
     ) -> Result<Self, RequestError> {
         node.budget.spend().await;
         // Wait for queued operations, so that the call does not overtake them.
@@ -88,7 +88,9 @@ impl<R> RequestHandle<R> {
             Some(server) => PendingCall::local(Cow::Owned(driver), owner, server, payload, timeout),
             None => {
                 let request = RequestId { owner, number: caller.number() };
-                let call = Call { request, server: server(), payload, timeout, lane };
+                let Encoded { bytes: payload, fingerprint } = payload;
+                let call =
+                    (Call { request, server: server(), payload, timeout, lane }, fingerprint);
                 let is_cast = false;
                 PendingCall::any(driver, &node.order, call, is_cast).await
             }
@@ -143,14 +145,14 @@ impl<R> RequestHandle<R> {
 
 /// Extracts the reply from a call's outcome. `outcome` is `None` if it was already returned.
 #[inline]
-pub(crate) fn reply_of(outcome: Option<Outcome>) -> Result<Bytes, RequestError> {
+pub(crate) fn reply_of(outcome: Option<Outcome>) -> Result<Encoded, RequestError> {
     Ok(outcome.ok_or(RequestError::Taken)???)
 }
 
-pub(crate) fn decoded<R: DeserializeOwned>(bytes: Bytes) -> Result<R, RequestError> {
-    partisan_proto::types::read_whole(&bytes).map_err(RequestError::Decode)
+pub(crate) fn decoded<R: DeserializeOwned>(reply: Encoded) -> Result<R, RequestError> {
+    reply.read().map_err(RequestError::Decode)
 }
 
-pub(crate) const fn as_bytes(bytes: Bytes) -> Result<Bytes, RequestError> {
-    Ok(bytes)
+pub(crate) fn as_bytes(reply: Encoded) -> Result<Bytes, RequestError> {
+    Ok(reply.bytes)
 }

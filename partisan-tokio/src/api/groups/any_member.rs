@@ -4,11 +4,11 @@ use std::any::type_name;
 use std::fmt;
 use std::time::Duration;
 
-use bytes::Bytes;
 use partisan_proto::driver::services::AnyCall;
 use partisan_proto::processes::behaviour::Protocol;
 use partisan_proto::processes::client;
 use partisan_proto::types::CallError;
+use partisan_proto::types::Encoded;
 use partisan_proto::{ChannelId, CommandError};
 
 use super::Group;
@@ -152,7 +152,7 @@ impl<P: Protocol> AnyMember<P> {
 
 impl Node {
     /// Makes the calls that `call` asks for, until it has an outcome.
-    async fn call_any(&self, mut call: AnyCall) -> Result<Bytes, RequestError> {
+    async fn call_any(&self, mut call: AnyCall) -> Result<Encoded, RequestError> {
         let has_peer = || self.driver.published.load().routes.peers().next().is_some();
         call.count_in(&self.driver.services.open_calls);
         loop {
@@ -167,15 +167,17 @@ impl Node {
                 call.choose_in(&mut server);
             }
 
-            let (server, payload, timeout) = call.write(self.id)?;
+            let (server, bytes, timeout) = call.write(self.id)?;
+            let payload = Encoded { bytes, fingerprint: call.fingerprint() };
             let options = CallOptions::from(timeout).or_lane(call.lane());
-            let answer = match self.call_untraced(server.into(), payload, options).await {
-                Ok(reply) => Ok(reply),
-                Err(RequestError::Call(error)) => Err(error),
+            let reply = self.call_untraced(server.into(), payload, options).await;
+            let (answer, fingerprint) = match reply {
+                Ok(reply) => (Ok(reply.bytes), reply.fingerprint),
+                Err(RequestError::Call(error)) => (Err(error), None),
                 Err(error) => return Err(error),
             };
             if let Some(outcome) = call.on_answer(answer) {
-                return Ok(outcome?);
+                return Ok(Encoded { bytes: outcome?, fingerprint });
             }
         }
     }

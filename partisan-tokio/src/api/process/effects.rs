@@ -13,7 +13,7 @@ use partisan_proto::driver::host::{
 use partisan_proto::interface::{self, Broadcast, Lane, ProcessAct};
 use partisan_proto::processes::behaviour::Report;
 use partisan_proto::processes::{Actor, Effect};
-use partisan_proto::types::{RequestId, Serial};
+use partisan_proto::types::{Encoded, RequestId, Serial};
 use partisan_proto::wire::Destination;
 use partisan_proto::{CommandError, ExitReason, Instant, NodeId, ProcessName, Signal};
 
@@ -133,8 +133,10 @@ impl EffectDriver for Performer<'_> {
     #[inline]
     fn act(&mut self, act: ProcessAct) {
         let process = &self.actor.process;
+        let fingerprint = self.actor.runner.take_fingerprint(&act);
         if let ProcessAct::Reply { reply_to, result } = act {
             // A reply needs no event loop.
+            let result = result.map(|bytes| Encoded { bytes, fingerprint });
             return process.node().driver.reply_now(reply_to, result);
         }
 
@@ -147,7 +149,10 @@ impl EffectDriver for Performer<'_> {
         let (number, payload) = expected_signal(&act);
         // Errors are ignored: they only mean that the process has exited or the node has stopped.
         if let Some(number) = number {
-            _ = process.state().expect(number);
+            _ = match fingerprint {
+                Some(fingerprint) => process.state().expect_call(number, fingerprint),
+                None => process.state().expect(number),
+            };
         }
 
         if let Some(event_loop) = &mut self.event_loop {

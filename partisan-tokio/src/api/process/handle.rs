@@ -134,17 +134,20 @@ impl Process {
     fn next_wanted(&mut self) -> Option<Input> {
         loop {
             let skipped = self.skipped_inputs.remove(0, &self.state.mailbox);
-            let input = skipped.or_else(|| self.next_input())?;
-            if self.should_deliver(&input) {
+            let mut input = skipped.or_else(|| self.next_input())?;
+            if self.should_deliver(&mut input) {
                 return Some(input);
             }
         }
     }
 
     #[inline]
-    fn should_deliver(&self, input: &Input) -> bool {
+    fn should_deliver(&self, input: &mut Input) -> bool {
         let Input::Request(request) = input else { return !self.is_revoked_input(input) };
-        self.node.driver.begins(request.reply_to, self.state.id.serial, self.serving).0
+        let (begins, metadata) =
+            self.node.driver.begins(request.reply_to, self.state.id.serial, self.serving);
+        request.set_fingerprint(metadata.fingerprint);
+        begins
     }
 
     #[inline]
@@ -312,17 +315,17 @@ impl Process {
             .position(|input| !self.is_revoked_input(input) && wanted(input))
         {
             *tested += offset;
-            if let Some(input) = self.skipped_inputs.remove(*tested, &self.state.mailbox)
-                && self.should_deliver(&input)
+            if let Some(mut input) = self.skipped_inputs.remove(*tested, &self.state.mailbox)
+                && self.should_deliver(&mut input)
             {
                 return Some(input);
             }
         }
 
-        while let Some(input) = self.next_input() {
+        while let Some(mut input) = self.next_input() {
             if !wanted(&input) {
                 self.skipped_inputs.push(input, &self.state.mailbox);
-            } else if self.should_deliver(&input) {
+            } else if self.should_deliver(&mut input) {
                 return Some(input);
             }
         }
@@ -703,7 +706,7 @@ impl Process {
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<Bytes>, RequestError> {
         let from = (&self.node, &self.state);
-        RequestHandle::send(from, server.into(), request, options.into(), as_bytes).await
+        RequestHandle::send(from, server.into(), request.into(), options.into(), as_bytes).await
     }
 
     /// Spawns a process and atomically links it to this one (`spawn_link/1`). If the future is

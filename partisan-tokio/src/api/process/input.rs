@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::Signal;
 use partisan_proto::driver::call::SharedCallers;
-use partisan_proto::types::{Failure, ReplyTo, TraceParent, write_whole};
+use partisan_proto::types::{Encoded, Failure, Fingerprint, ReplyTo, TraceParent};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -56,6 +56,8 @@ pub struct Request {
     driver: Arc<Driver>,
     /// The process that received the request.
     receiver: Sender,
+    /// With the address and the length of the payload that it describes, because a program may replace that.
+    fingerprint: Option<(Fingerprint, (usize, usize))>,
 }
 
 impl Request {
@@ -63,15 +65,25 @@ impl Request {
     pub(crate) fn new(reply_to: ReplyTo, payload: Bytes, receiver: &Node) -> Self {
         let driver = Arc::clone(&receiver.driver);
         let receiver = receiver.order.sender().clone();
-        Self { reply_to, payload, driver, receiver }
+        Self { reply_to, payload, driver, receiver, fingerprint: None }
+    }
+
+    pub(crate) fn set_fingerprint(&mut self, fingerprint: Option<Fingerprint>) {
+        self.fingerprint = fingerprint.map(|it| (it, self.payload_location()));
+    }
+
+    fn payload_location(&self) -> (usize, usize) {
+        (self.payload.as_ptr().addr(), self.payload.len())
     }
 
     /// Decodes a request that [`Node::call`](crate::Node::call) sent.
     ///
     /// # Errors
-    /// When the payload is not a valid `T` in the postcard format.
+    /// When the payload is not a valid `T` in the postcard format, or was written as another type.
+    /// [`NotRead`](partisan_proto::types::NotRead) displays the likely cause.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, postcard::Error> {
-        partisan_proto::types::read_whole(&self.payload)
+        let written = self.fingerprint.filter(|(_, location)| *location == self.payload_location());
+        Fingerprint::read(written.map(|(fingerprint, _)| fingerprint), &self.payload)
     }
 
     /// The time until the caller's timeout, or zero if it no longer waits. `None` for a call
@@ -94,8 +106,8 @@ impl Request {
     /// [`RequestError::Encode`]; [`RequestError::Stopped`] when the node has stopped. It is not an
     /// error when the caller does not exist any more.
     pub async fn reply<R: Serialize + ?Sized>(self, answer: &R) -> Result<(), RequestError> {
-        let payload = write_whole(answer).map_err(RequestError::Encode)?;
-        self.reply_bytes(payload).await
+        let answer = Encoded::write(answer).map_err(RequestError::Encode)?;
+        Ok(self.driver.reply(&self.receiver, self.reply_to, Ok(answer)).await?)
     }
 
     /// Sends raw bytes as the reply.
@@ -103,7 +115,7 @@ impl Request {
     /// # Errors
     /// [`RequestError::Stopped`] when the node has stopped.
     pub async fn reply_bytes(self, answer: Bytes) -> Result<(), RequestError> {
-        Ok(self.driver.reply(&self.receiver, self.reply_to, Ok(answer)).await?)
+        Ok(self.driver.reply(&self.receiver, self.reply_to, Ok(answer.into())).await?)
     }
 
     /// Replies with a failure.

@@ -341,7 +341,7 @@ impl Node {
         result: Result<Bytes, Failure>,
     ) -> Result<(), RequestError> {
         self.budget.spend().await;
-        Ok(self.driver.reply(self.order.sender(), reply_to, result).await?)
+        Ok(self.driver.reply(self.order.sender(), reply_to, result.map(Into::into)).await?)
     }
 }
 

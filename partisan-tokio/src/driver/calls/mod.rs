@@ -22,13 +22,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use partisan_proto::NodeId;
 use partisan_proto::driver::call::{
-    CallDriver, CallRoute, Calls, Serving, SharedCallers, Turn, follower_bytes,
+    CallDriver, CallRoute, Calls, RequestMetadata, Serving, SharedCallers, Turn, follower_bytes,
 };
-use partisan_proto::interface::ProcessAct;
-use partisan_proto::types::{CallError, Failure, ReplyTo, Serial, TraceParent};
+use partisan_proto::types::{CallError, Encoded, Failure, ReplyTo, Serial, TraceParent};
 use partisan_proto::wire::{CallFrame, Frame, ProcessMessage, ServerAt};
 
 pub(crate) use self::in_loop::{Ended, HELD_CALL, is_call_event};
@@ -40,7 +38,7 @@ pub(crate) use self::spans::{ActorObserver, ClientSpan, ErrorOf, Spans, record_e
 pub(crate) use self::tables::CallTables;
 use super::Driver;
 use super::connections::{Admit, Connection, EnqueueError, Outgoing, PeerLane};
-use super::processes::{Sender, Stopped};
+use super::processes::{Operation, Sender, Stopped};
 use super::view::Published;
 use crate::types::panics::caught;
 
@@ -154,7 +152,7 @@ impl Driver {
         self: &Arc<Self>,
         sender: &Sender,
         reply_to: ReplyTo,
-        result: Result<Bytes, Failure>,
+        result: Result<Encoded, Failure>,
     ) -> Result<(), Stopped> {
         if self.has_stopped() {
             return Err(Stopped);
@@ -164,13 +162,14 @@ impl Driver {
             return Ok(());
         }
         // Boxed to keep this future small, because most replies take the fast path above.
-        let permit = Box::pin(self.operations.room(result.as_ref().map_or(0, Bytes::len))).await;
-        permit.act(sender, Serial::NODE, ProcessAct::Reply { reply_to, result })
+        let length = result.as_ref().map_or(0, |reply| reply.bytes.len());
+        let permit = Box::pin(self.operations.room(length)).await;
+        permit.in_order(sender, Operation::Reply(Box::new((reply_to, result))))
     }
 
     /// Replies immediately. The reply may overtake operations still queued for the event loop.
     #[inline]
-    pub(crate) fn reply_now(self: &Arc<Self>, reply_to: ReplyTo, result: Result<Bytes, Failure>) {
+    pub(crate) fn reply_now(self: &Arc<Self>, reply_to: ReplyTo, result: Result<Encoded, Failure>) {
         let request = reply_to.request;
         // Complete a local call through its slot if it has one, and otherwise through the table.
         let shard = self.calls.with_slot_of(&reply_to);
@@ -180,24 +179,28 @@ impl Driver {
                 reply_to,
                 result.map_err(CallError::Failed),
             ),
-            None => Calls(CallAdapter::new(self).at(&reply_to)).reply(reply_to, result),
+            None => {
+                let fingerprint = result.as_ref().ok().and_then(|reply| reply.fingerprint);
+                let adapter = CallAdapter::new(self).at(&reply_to).typed(fingerprint);
+                Calls(adapter).reply(reply_to, result.map(|reply| reply.bytes));
+            }
         }
     }
 
     /// Decides whether to handle a request that a task has dequeued for `server`, and also returns
-    /// the request's trace context. A request that is shed gets an `Overloaded` reply.
+    /// the request's metadata. A request that is shed gets an `Overloaded` reply.
     #[inline]
     pub(crate) fn begins(
         self: &Arc<Self>,
         request: ReplyTo,
         server: Serial,
         serving: Serving,
-    ) -> (bool, Option<TraceParent>) {
-        let (turn, trace) = self.take_request(&request, server, serving);
+    ) -> (bool, RequestMetadata) {
+        let (turn, metadata) = self.take_request(&request, server, serving);
         if turn == Turn::Refuse {
             self.reply_now(request, Err(Failure::Overloaded));
         }
-        (matches!(turn, Turn::Begin(_)), trace)
+        (matches!(turn, Turn::Begin(_)), metadata)
     }
 
     /// Counts and logs an `rpc_cast` that its node has refused.
@@ -208,6 +211,11 @@ impl Driver {
         if self.counters.failed_casts.lock().admit(TEXT) {
             caught(|| tracing::warn!(%to, lost, "{TEXT}"));
         }
+    }
+
+    /// The metadata of a request to a function, which never uses a slot.
+    pub(crate) fn metadata_of(&self, request: &ReplyTo) -> RequestMetadata {
+        self.table_of(request).table().metadata_of(request)
     }
 
     /// The table that holds a call, whether its caller is local or remote. Moves the call there from
@@ -225,14 +233,19 @@ impl SharedCallers for Driver {
         request: &ReplyTo,
         server: Serial,
         serving: Serving,
-    ) -> (Turn, Option<TraceParent>) {
+    ) -> (Turn, RequestMetadata) {
         let id = request.request;
         let shard = self.calls.with_slot_of(request).filter(|shard| shard.allows_slots());
-        if let Some(turn) = shard.and_then(|shard| shard.slot_of(id)?.take_request(id, serving)) {
-            return (turn, None);
+        if let Some(mut slot) = shard.and_then(|shard| shard.slot_of(id))
+            && let Some(turn) = slot.take_request(id, serving)
+        {
+            return (turn, slot.metadata());
         }
         let mut table = self.table_of(request).table();
-        (table.take_request(request, (server, serving), || self.clock()), table.trace_of(request))
+        (
+            table.take_request(request, (server, serving), || self.clock()),
+            table.metadata_of(request),
+        )
     }
 
     fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent> {
@@ -261,7 +274,7 @@ fn on_frame(adapter: CallAdapter<'_>, route: CallRoute, frame: CallFrame<'_>) {
             Calls(adapter).on_request(route, header, payload.into_owned());
         }
         CallFrame::Reply(header, payload) => {
-            Calls(adapter.of(header.request)).on_reply(route, header, payload.into_owned());
+            Calls(adapter.of(header.call())).on_reply(route, header, payload.into_owned());
         }
         CallFrame::Other(Frame::Signal(message)) => {
             if let ProcessMessage::Abandon { birth, request } = *message {

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use partisan_proto::driver::call::{
-    CastAdmission, FunctionLimit, FunctionPermit, ServerKind, SharedCallers,
-};
+use partisan_proto::driver::call::{CastAdmission, FunctionLimit, FunctionPermit, ServerKind};
 use partisan_proto::driver::host::{catch_as_failure, catch_panic};
-use partisan_proto::types::{Failure, MAX_REASON, NotWritten, ReasonBytes, ReplyTo, write_whole};
+use partisan_proto::types::{
+    Encoded, Failure, MAX_REASON, NotRead, NotWritten, ReasonBytes, ReplyTo, write_whole,
+};
 use partisan_proto::{ExitReason, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,8 +36,8 @@ const QUEUE_FULL: &str = "this node refuses casts, because their queue for funct
 type ByName<T> = HashMap<ProcessName, T, RandomState>;
 
 /// The future of a running function, which resolves to its reply.
-pub(crate) type Running = Pin<Box<dyn Future<Output = Result<Bytes, Failure>> + Send>>;
-pub(crate) type Function = Arc<dyn Fn(Bytes) -> Running + Send + Sync>;
+pub(crate) type Running = Pin<Box<dyn Future<Output = Result<Encoded, Failure>> + Send>>;
+pub(crate) type Function = Arc<dyn Fn(Encoded) -> Running + Send + Sync>;
 
 /// Builds the task of a remotely spawned process from the components of its handle.
 pub(crate) type Code =
@@ -170,7 +170,7 @@ impl Functions {
         driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
         let queued = || {
-            let origin = Origin::Queue(driver.trace_of(&reply_to));
+            let origin = Origin::Queue(driver.metadata_of(&reply_to));
             Invocation { origin, ..invocation.clone() }
         };
         let admission = self.limit.lock().admit_cast(invocation.payload.len(), queued);
@@ -178,7 +178,7 @@ impl Functions {
             CastAdmission::Run(permit) => {
                 self.runners.run(Job { invocation, permit, driver: Arc::clone(driver) });
             }
-            CastAdmission::Queued => driver.reply_now(reply_to, Ok(Bytes::new())),
+            CastAdmission::Queued => driver.reply_now(reply_to, Ok(Encoded::default())),
             CastAdmission::Refused => {
                 let function = &invocation.name;
                 if self.refusals.lock().admit(function.as_str()) {
@@ -286,13 +286,21 @@ where
     Fut: Future<Output = Result<R, E>> + Send + 'static,
 {
     let run = Contained::new("a function", run);
-    Arc::new(move |payload| match partisan_proto::types::read_whole(&payload) {
-        Err(_) => Box::pin(std::future::ready(Err(Failure::NotUnderstood))),
+    let refusals = Mutex::<LogLimit>::default();
+    Arc::new(move |payload| match payload.read() {
+        Err(error) => {
+            let cause = NotRead(&error);
+            if cause.is_mismatch() && refusals.lock().admit("") {
+                let argument = std::any::type_name::<T>();
+                caught(|| tracing::warn!(argument, "a function has refused its argument: {cause}"));
+            }
+            Box::pin(std::future::ready(Err(Failure::NotUnderstood)))
+        }
         Ok(argument) => {
             let running = run(argument);
             Box::pin(async move {
                 match running.await {
-                    Ok(result) => write_whole(&result).map_err(not_serialized),
+                    Ok(result) => Encoded::write(&result).map_err(not_serialized),
                     Err(error) => Err(thrown(&error)),
                 }
             })

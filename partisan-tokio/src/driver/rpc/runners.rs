@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::driver::call::{FunctionPermit, ServerKind, Serving};
+use partisan_proto::driver::call::{FunctionPermit, RequestMetadata, ServerKind, Serving};
 use partisan_proto::interface::Server;
-use partisan_proto::types::{CallError, Failure, ReplyTo, Serial, TraceParent};
+use partisan_proto::types::{CallError, Encoded, Failure, ReplyTo, Serial};
 use partisan_proto::{ExitReason, ProcessName};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -59,8 +59,8 @@ pub(crate) struct Invocation {
 pub(crate) enum Origin {
     /// A request that awaits its reply.
     Request(ReplyTo),
-    /// A cast that got its reply when it was queued, with its trace context.
-    Queue(Option<TraceParent>),
+    /// A cast that got its reply when it was queued, with its metadata.
+    Queue(RequestMetadata),
 }
 
 /// The stack of idle workers, with the most recently used on top.
@@ -146,14 +146,15 @@ impl Invocation {
     async fn run(self, sender: &Sender, driver: &Arc<Driver>) {
         let Self { name, function, kind, payload, origin } = self;
         let serving = Serving::new(ServerKind::Function, false);
-        let (request, trace) = match origin {
+        let (request, RequestMetadata { trace, fingerprint }) = match origin {
             Origin::Request(request) => match driver.begins(request, Serial::NODE, serving) {
-                (true, trace) => (Some(request), trace),
+                (true, metadata) => (Some(request), metadata),
                 // Skip a request that is shed or no longer awaited.
                 (false, _) => return,
             },
-            Origin::Queue(trace) => (None, trace),
+            Origin::Queue(metadata) => (None, metadata),
         };
+        let payload = Encoded { bytes: payload, fingerprint };
 
         // Blocks of consecutive requests share one stripe of the call counters.
         let stripe = request.map_or(0, |it| it.request.number / 64);

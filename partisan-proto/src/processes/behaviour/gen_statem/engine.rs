@@ -256,7 +256,8 @@ impl<M: GenStatem> Engine for StatemEngine<M> {
         reply_to: ReplyTo,
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
-        Ok(self.run(cx, Event::Call(Caller::new(reply_to), envelope::read(call)?), call.len()))
+        let event = Event::Call(Caller::new(reply_to), cx.read_call(call)?);
+        Ok(self.run(cx, event, call.len()))
     }
 
     fn cast(&mut self, cx: &mut ActorContext<'_>, cast: &[u8]) -> Result<Flow, postcard::Error> {

@@ -51,8 +51,13 @@ impl CallDriver for &mut Recorder {
         Ok(())
     }
 
-    fn complete(&mut self, caller: u64, _: ReplyTo, outcome: Result<Bytes, CallError>) {
-        self.outcomes.push((caller, outcome));
+    fn complete(
+        &mut self,
+        caller: u64,
+        _: ReplyTo,
+        outcome: Result<crate::types::Encoded, CallError>,
+    ) {
+        self.outcomes.push((caller, outcome.map(|reply| reply.bytes)));
     }
 
     fn on_late_refusal(&mut self, peer: NodeId) {

@@ -1,0 +1,224 @@
+//! Carries the [`Fingerprint`]s of calls and replies beside their payloads.
+//!
+//! A request's fingerprint is part of its open call, and its server gets it when it dequeues the request.
+//! Between nodes it is a trailer, which is added once the peer is known to read it and the frame has room.
+//! Effects and signals have no field for it, so each actor keeps those of its own in [`Fingerprints`].
+
+use alloc::collections::VecDeque;
+use alloc::sync::Arc;
+use core::panic::RefUnwindSafe;
+
+use bytes::{Bytes, BytesMut};
+use serde::de::DeserializeOwned;
+
+use super::backlog::{CallMessage, Outgoing};
+use super::{CallDriver, CallRoute, Calls};
+use crate::interface::{Lane, ProcessAct, Server};
+use crate::processes::ActorContext;
+use crate::types::ordered::OrderedMap;
+use crate::types::{CallError, Duration, Encoded, Failure, Fingerprint, ReplyTo};
+use crate::wire::{MAX_REQUEST_HEADER, ReplyHeader};
+
+/// The maximum number of fingerprints that an actor keeps for effects that are not performed. Only those
+/// of dropped effects accumulate, and a further one evicts one of them.
+const MAX_PLANNED: usize = 1 << 14;
+
+/// Decodes a reply only to check it.
+type ReplyCheck = fn(Fingerprint, &[u8]) -> bool;
+
+/// Where a multi-threaded driver keeps the fingerprints of the replies in an actor's mailbox. For drivers.
+#[doc(hidden)]
+pub trait SharedAnswers: Send + Sync + RefUnwindSafe {
+    /// Takes the fingerprint of the reply to this call.
+    fn take_fingerprint(&self, number: u64) -> Option<Fingerprint>;
+}
+
+/// The fingerprints of one actor's inputs and effects.
+#[derive(Default)]
+pub(crate) struct Fingerprints {
+    /// That of the request that was dequeued last.
+    pub(crate) request: Option<Fingerprint>,
+    /// That of the last reply, with the number of its call.
+    answer: Option<(u64, Fingerprint)>,
+    /// Those of the replies in the mailbox, unless they are `shared`.
+    pub(crate) queued: OrderedMap<u64, Fingerprint>,
+    pub(crate) shared: Option<Arc<dyn SharedAnswers>>,
+    /// The types that the open calls of a [`Pending`](crate::processes::behaviour::Pending) expect.
+    checks: OrderedMap<u64, ReplyCheck>,
+    /// Those of the effects, in their order.
+    planned: VecDeque<(Planned, Fingerprint)>,
+    /// Those of the effects that later ones have overtaken.
+    overtaken: OrderedMap<Planned, Fingerprint>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Planned {
+    Call(u64),
+    /// With the payload's length, because an actor may have replied to the request before.
+    Reply(ReplyTo, usize),
+}
+
+impl Fingerprints {
+    #[inline]
+    fn plan(&mut self, effect: Planned, fingerprint: Fingerprint) {
+        if self.planned.len() == MAX_PLANNED {
+            self.planned.pop_front();
+        }
+        self.planned.push_back((effect, fingerprint));
+    }
+
+    /// Takes the fingerprint of a call or a reply that the driver performs now.
+    #[inline]
+    pub(crate) fn take_planned(&mut self, act: &ProcessAct) -> Option<Fingerprint> {
+        let effect = match act {
+            ProcessAct::Call { number, .. } => Planned::Call(*number),
+            ProcessAct::Reply { reply_to, result: Ok(reply) } => {
+                Planned::Reply(*reply_to, reply.len())
+            }
+            _ => return None,
+        };
+        match self.planned.front() {
+            Some(&(first, fingerprint)) if first == effect => {
+                self.planned.pop_front();
+                Some(fingerprint)
+            }
+            None if self.overtaken.is_empty() => None,
+            _ => self.take_out_of_order(effect),
+        }
+    }
+
+    #[cold]
+    fn take_out_of_order(&mut self, effect: Planned) -> Option<Fingerprint> {
+        while let Some((first, fingerprint)) = self.planned.pop_front() {
+            if first == effect {
+                return Some(fingerprint);
+            }
+            if self.overtaken.len() == MAX_PLANNED {
+                self.overtaken.pop_first();
+            }
+            self.overtaken.insert(first, fingerprint);
+        }
+        self.overtaken.remove(&effect)
+    }
+
+    /// Handles the outcome of a call before its actor does. A reply that its `Pending` would read as
+    /// another type becomes a failure, because `Pending::answer` sees only the signal.
+    pub(crate) fn on_answer(&mut self, number: u64, result: &mut Result<Bytes, CallError>) {
+        let check = self.checks.remove(&number);
+        let Ok(reply) = result else { return };
+        let fingerprint = match &self.shared {
+            Some(shared) => shared.take_fingerprint(number),
+            None => self.queued.remove(&number),
+        };
+        self.answer = fingerprint.map(|it| (number, it));
+        if check.zip(fingerprint).is_some_and(|(is_mismatch, it)| is_mismatch(it, reply)) {
+            *result = Err(CallError::Failed(Failure::NotUnderstood));
+        }
+    }
+
+    /// The fingerprint of the reply to this call, while the actor handles that reply.
+    pub(crate) fn of_answer(&self, number: u64) -> Option<Fingerprint> {
+        self.answer.filter(|(last, _)| *last == number).map(|(_, fingerprint)| fingerprint)
+    }
+
+    /// Forgets a call whose outcome the actor will not get.
+    pub(crate) fn forget(&mut self, number: u64) {
+        self.checks.remove(&number);
+        self.queued.remove(&number);
+    }
+}
+
+impl ActorContext<'_> {
+    pub(crate) fn fingerprints(&mut self) -> Option<&mut Fingerprints> {
+        self.callers.as_mut().map(|callers| &mut callers.fingerprints)
+    }
+
+    /// Whether this actor's own values have fingerprints, which those of the library do not.
+    pub(crate) fn checks_types(&self) -> bool {
+        self.callers.as_ref().is_some_and(|callers| !callers.handlers.is_of_library())
+    }
+
+    /// The fingerprint of the request that is being handled.
+    pub(crate) fn request_fingerprint(&self) -> Option<Fingerprint> {
+        self.callers.as_ref()?.fingerprints.request
+    }
+
+    /// The fingerprint of the reply that is being handled, if it is to this call.
+    pub(crate) fn answer_fingerprint(&self, number: u64) -> Option<Fingerprint> {
+        self.callers.as_ref()?.fingerprints.of_answer(number)
+    }
+
+    /// Decodes the call in the request that is being handled.
+    #[inline]
+    pub(crate) fn read_call<T: DeserializeOwned>(&self, call: &[u8]) -> Result<T, postcard::Error> {
+        Fingerprint::read(self.request_fingerprint().filter(|_| self.checks_types()), call)
+    }
+
+    /// Like [`ActorContext::call_on`], with the fingerprint of the request.
+    pub(crate) fn call_encoded(
+        &mut self,
+        server: Server,
+        request: Encoded,
+        timeout: Option<Duration>,
+        lane: Lane,
+    ) -> u64 {
+        let number = self.call_on(server, request.bytes, timeout, lane);
+        if let Some((all, fingerprint)) = self.fingerprints().zip(request.fingerprint) {
+            all.plan(Planned::Call(number), fingerprint);
+        }
+        number
+    }
+
+    /// Fails this call if its reply was not written as an `R`.
+    pub(crate) fn expect_reply<R: DeserializeOwned>(&mut self, number: u64) {
+        let is_mismatch: ReplyCheck = |fingerprint, reply| {
+            let read = Fingerprint::read::<R>(Some(fingerprint), reply);
+            read.is_err_and(|error| crate::types::NotRead(&error).is_mismatch())
+        };
+        self.fingerprints().into_iter().for_each(|it| _ = it.checks.insert(number, is_mismatch));
+    }
+
+    /// Like [`ActorContext::reply`], with the fingerprint of the reply.
+    #[inline]
+    pub(crate) fn reply_encoded(&mut self, reply_to: ReplyTo, reply: Encoded) {
+        if let Some((all, fingerprint)) = self.fingerprints().zip(reply.fingerprint) {
+            all.plan(Planned::Reply(reply_to, reply.bytes.len()), fingerprint);
+        }
+        self.reply(reply_to, Ok(reply.bytes));
+    }
+}
+
+impl<D: CallDriver> Calls<D> {
+    /// Appends the fingerprint of a message that is about to take this route, or drops it.
+    #[inline]
+    pub(super) fn add_fingerprint(&self, route: CallRoute, outgoing: &mut Outgoing) {
+        let Some(fingerprint) = outgoing.wait.fingerprint.take() else { return };
+        let payload = match &mut outgoing.message {
+            CallMessage::Request(_, payload) => payload,
+            CallMessage::Reply(Ok(payload)) if ReplyHeader::can_mark(outgoing.address.request) => {
+                payload
+            }
+            _ => return,
+        };
+
+        // A fingerprint never makes a call fail, so it needs room beside the longest header.
+        let max_len = 1 + 2 + MAX_REQUEST_HEADER + payload.len() + Fingerprint::LENGTH;
+        if self.0.takes_fingerprint(route.peer, max_len) {
+            *payload = append(core::mem::take(payload), &fingerprint.to_bytes());
+            outgoing.wait.has_trailing_fingerprint = true;
+        }
+    }
+}
+
+/// A long payload usually has spare capacity, so it is not copied.
+fn append(payload: Bytes, trailer: &[u8]) -> Bytes {
+    const MIN_REUSED: usize = 1 << 10;
+    if payload.len() < MIN_REUSED {
+        return [&payload[..], trailer].concat().into();
+    }
+    let buffer = payload.try_into_mut().map_err(|shared| [&shared[..], trailer].concat());
+    buffer.map_or_else(Bytes::from, |mut buffer: BytesMut| {
+        buffer.extend_from_slice(trailer);
+        buffer.freeze()
+    })
+}

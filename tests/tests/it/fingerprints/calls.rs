@@ -1,0 +1,412 @@
+//! Each way to call carries the fingerprints of its request and its reply, and leaves the payloads as they are.
+
+use std::error::Error;
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+use partisan_proto::endpoint::Network;
+use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
+use partisan_proto::processes::ActorContext;
+use partisan_proto::processes::behaviour::{
+    AnswerError, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, GenServer,
+    Never, Next, Pending, Protocol, ServerProcess, ServerRef, Term,
+};
+use partisan_proto::processes::client::{self, ServiceError};
+use partisan_proto::types::{CallError, Failure, NotRead, write_whole};
+use partisan_proto::{Contact, Duration, NodeId, ProcessId, Signal};
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_tokio::calls::RequestError;
+use partisan_tokio::leases::{LeaseOptions, Leases};
+use partisan_tokio::process::{Input, Process};
+use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{Keyed, KeyedOptions, Node};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+const REFUSED: CallError = CallError::Failed(Failure::NotUnderstood);
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+/// Doubles a `u32`.
+#[derive(Debug)]
+struct Doubler;
+
+/// What a client takes the server's types to be.
+#[derive(Debug)]
+struct View<C, R>(PhantomData<fn(C) -> R>);
+type Right = View<u32, u32>;
+type WrongCall = View<i32, u32>;
+type WrongReply = View<u32, i32>;
+
+impl<C: Term, R: Term> Protocol for View<C, R> {
+    type Call = C;
+    type Reply = R;
+    type Cast = Never;
+}
+
+impl Protocol for Doubler {
+    type Call = u32;
+    type Reply = u32;
+    type Cast = Never;
+}
+
+impl GenServer for Doubler {
+    type Continue = ();
+
+    fn handle_call(
+        &mut self,
+        n: u32,
+        _: Caller<u32>,
+        _: &mut ActorContext<'_>,
+    ) -> CallResult<Self> {
+        CallResult::reply(2 * n)
+    }
+
+    fn handle_cast(&mut self, cast: Never, _: &mut ActorContext<'_>) -> Next<Self> {
+        match cast {}
+    }
+}
+
+impl AsyncServer for Doubler {
+    async fn handle_call(&mut self, number: u32, _: &AsyncContext) -> u32 {
+        2 * number
+    }
+}
+
+/// Calls a doubler rightly and in both wrong ways, and replies with the reply and which calls were refused.
+#[derive(Debug, Default)]
+struct Client {
+    caller: Option<Caller<(u32, bool, bool)>>,
+    pending: Option<([Pending<u32>; 2], Pending<i32>)>,
+    outcome: (u32, bool, bool),
+}
+
+impl Protocol for Client {
+    type Call = ProcessId;
+    type Reply = (u32, bool, bool);
+    type Cast = Never;
+}
+
+impl AsyncServer for Client {
+    async fn handle_call(&mut self, server: ProcessId, cx: &AsyncContext) -> Self::Reply {
+        let right = cx.call(&ServerRef::<Right>::new(server), &21, None).await;
+        let call = cx.call(&ServerRef::<WrongCall>::new(server), &21, None).await;
+        let reply = cx.call(&ServerRef::<WrongReply>::new(server), &21, None).await;
+        let is_mismatch =
+            matches!(reply, Err(AnswerError::Decode(it)) if NotRead(&it).is_mismatch());
+        (right.unwrap(), call == Err(REFUSED.into()), is_mismatch)
+    }
+}
+
+impl GenServer for Client {
+    type Continue = ();
+
+    fn handle_call(
+        &mut self,
+        server: ProcessId,
+        caller: Caller<Self::Reply>,
+        cx: &mut ActorContext<'_>,
+    ) -> CallResult<Self> {
+        let right = ServerRef::<Right>::new(server).call(cx, &21, None).unwrap();
+        let call = ServerRef::<WrongCall>::new(server).call(cx, &21, None).unwrap();
+        let reply = ServerRef::<WrongReply>::new(server).call(cx, &21, None).unwrap();
+        self.pending = Some(([right, call], reply));
+        self.caller = Some(caller);
+        CallResult::later()
+    }
+
+    fn handle_cast(&mut self, cast: Never, _: &mut ActorContext<'_>) -> Next<Self> {
+        match cast {}
+    }
+
+    fn handle_signal(&mut self, signal: Signal, cx: &mut ActorContext<'_>) -> Next<Self> {
+        let ([right, call], reply) = self.pending.unwrap();
+        if let Some(answer) = right.answer(&signal) {
+            self.outcome.0 = answer.unwrap();
+        } else if let Some(answer) = call.answer(&signal) {
+            self.outcome.1 = answer == Err(REFUSED.into());
+        } else if let Some(answer) = reply.answer(&signal) {
+            self.outcome.2 = answer == Err(REFUSED.into());
+            self.caller.take().unwrap().reply(cx, &self.outcome);
+        }
+        Next::Wait
+    }
+}
+
+async fn cluster(simulation: &Simulation) -> Outcome<LocalCluster> {
+    let cluster = LocalCluster::builder(2).driver(simulation.driver()).start().await?;
+    cluster.join_all(TIMEOUT).await?;
+    Ok(cluster)
+}
+
+/// Runs a test with a client's node and a server's node, which are the same node and then two.
+fn sweep(test: impl AsyncFn(&Node, &Node) -> Outcome + Sync) {
+    for server in [0, 1] {
+        Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+            let cluster = cluster(&simulation).await?;
+            test(cluster.node(0), cluster.node(server)).await
+        });
+    }
+}
+
+#[track_caller]
+fn assert_checked(
+    right: Result<u32, RequestError>,
+    wrong_call: Result<u32, RequestError>,
+    wrong_reply: Result<i32, RequestError>,
+) {
+    assert_eq!((right, wrong_call), (Ok(42), Err(REFUSED.into())));
+    let error = wrong_reply.unwrap_err().to_string();
+    assert!(error.contains("written as another type"), "{error}");
+}
+
+async fn check_functions(client: &Node, home: &Node) -> Outcome {
+    home.register_function("double", async |number: u32| Ok::<_, ()>(2 * number))?;
+    let to = home.id();
+    assert_checked(
+        client.rpc(to, "double", &21_u32, TIMEOUT).await,
+        client.rpc(to, "double", &21, TIMEOUT).await,
+        client.rpc(to, "double", &21_u32, TIMEOUT).await,
+    );
+    assert_checked(
+        client.rpc_multicall([to], "double", &21_u32, TIMEOUT).await.remove(0).1,
+        client.rpc_multicall([to], "double", &21, TIMEOUT).await.remove(0).1,
+        client.rpc_multicall([to], "double", &21_u32, TIMEOUT).await.remove(0).1,
+    );
+    Ok(())
+}
+
+#[test]
+fn functions_check_their_arguments_and_results() {
+    sweep(check_functions);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn over_tcp_functions_and_actors_check_types() -> Outcome {
+    let cluster = LocalCluster::builder(2).unique_name().start().await?;
+    cluster.join_all(TIMEOUT).await?;
+    check_functions(cluster.node(0), cluster.node(1)).await?;
+    check_actors(cluster.node(0), cluster.node(1)).await
+}
+
+#[test]
+fn a_cast_to_a_function_does_not_run_with_another_type_even_if_it_was_queued() {
+    sweep(async |client, home| {
+        let (sender, mut numbers) = tokio::sync::mpsc::unbounded_channel();
+        let gate = std::sync::Arc::new(tokio::sync::Semaphore::new(0));
+        let waiting = gate.clone();
+        home.register_function("log", move |number: u32| {
+            let (sender, gate) = (sender.clone(), waiting.clone());
+            async move { sender.send(gate.acquire().await.map_or(0, |_| number)).map_err(drop) }
+        })?;
+
+        const CASTS: usize = 5_000;
+        for _ in 0..CASTS {
+            client.rpc_cast(home.id(), "log", &21, TIMEOUT).await?;
+            client.rpc_cast(home.id(), "log", &21_u32, TIMEOUT).await?;
+        }
+        gate.add_permits(1);
+        for _ in 0..CASTS {
+            assert_eq!(numbers.recv().await, Some(21));
+        }
+        Ok(())
+    });
+}
+
+async fn serve(mut process: Process) {
+    while let Some(Input::Request(request)) = process.receive().await {
+        // A reply behind a signal takes the event loop.
+        process.monitor(process.id()).await;
+        _ = match request.decode::<u32>() {
+            Ok(number) => request.reply(&(2 * number)).await,
+            Err(_) => request.refuse(Failure::NotUnderstood).await,
+        };
+    }
+}
+
+#[test]
+fn tasks_check_requests_and_replies() {
+    sweep(async |client, home| {
+        let server = home.spawn(serve).await?;
+        assert_checked(
+            client.call(server, &21_u32, TIMEOUT).await,
+            client.call(server, &21, TIMEOUT).await,
+            client.call(server, &21_u32, TIMEOUT).await,
+        );
+        Ok(())
+    });
+}
+
+#[test]
+fn handles_of_servers_and_of_groups_check_calls_and_replies() {
+    sweep(async |client, home| {
+        let server = home.spawn_actor(ServerProcess::new(Doubler)).await?;
+        assert_checked(
+            client.server(ServerRef::<Right>::new(server)).call(&21).await,
+            client.server(ServerRef::<WrongCall>::new(server)).call(&21).await,
+            client.server(ServerRef::<WrongReply>::new(server)).call(&21).await,
+        );
+
+        home.group("pool").await?.join(server).await?;
+        let pool = client.group("pool").await?;
+        pool.follow().await?.wait_for(|members| !members.is_empty()).await?;
+        assert_checked(
+            pool.any::<Right>().call(&21).await,
+            pool.any::<WrongCall>().call(&21).await,
+            pool.any::<WrongReply>().call(&21).await,
+        );
+        Ok(())
+    });
+}
+
+async fn check_actors(node: &Node, home: &Node) -> Outcome {
+    let server = home.spawn_actor(AsyncServerProcess::of_async(Doubler)).await?;
+    let clients = [
+        node.spawn_actor(ServerProcess::new(Client::default())).await?,
+        node.spawn_actor(AsyncServerProcess::of_async(Client::default())).await?,
+    ];
+    for client in clients {
+        assert_eq!(
+            node.server(ServerRef::<Client>::new(client)).call(&server).await?,
+            (42, true, true)
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn on_tokio_actors_check_calls_and_replies() {
+    sweep(check_actors);
+}
+
+#[test]
+fn on_endpoints_requests_and_actors_check_calls_and_replies() {
+    for home in [0, 1] {
+        let mut network = Network::default();
+        let [node, _] = [(); 2].map(|()| network.start(|_| {}).unwrap());
+        let now = network.now();
+        network[node].join(now, Contact::at(Network::address(1))).unwrap();
+        let options = partisan_proto::interface::SpawnOptions::default;
+        let server = network[home].spawn(now, ServerProcess::new(Doubler), options()).unwrap();
+        let clients = [
+            network[node].spawn(now, ServerProcess::new(Client::default()), options()),
+            network[node].spawn(now, AsyncServerProcess::of_async(Client::default()), options()),
+        ];
+        let pool = client::Group::new("pool").unwrap();
+        let _joined = network[home].request(now, pool.join(server));
+        network.run_for(TIMEOUT);
+
+        let now = network.now();
+        for client in clients {
+            let _joined = network[node]
+                .request(now, client::Group::new("clients").unwrap().join(client.unwrap()));
+        }
+        let clients = client::Group::new("clients").unwrap().any::<Client>();
+        let by_actors = [(); 2].map(|()| network[node].request(now, clients.call(&server)));
+        let right = network[node].request(now, pool.any::<Right>().call(&21));
+        let call = network[node].request(now, pool.any::<WrongCall>().call(&21));
+        let reply = network[node].request(now, pool.any::<WrongReply>().call(&21));
+        network.run_for(TIMEOUT);
+
+        let node = &mut network[node];
+        for outcome in by_actors {
+            assert_eq!(node.take_outcome(&outcome), Some(Ok((42, true, true))));
+        }
+        assert_eq!(node.take_outcome(&right), Some(Ok(42)));
+        assert_eq!(node.take_outcome(&call), Some(Err(REFUSED.into())));
+        assert!(matches!(node.take_outcome(&reply), Some(Err(ServiceError::Decode(_)))));
+    }
+}
+
+#[test]
+fn keyed_calls_are_checked_through_the_router_and_directly() {
+    sweep(async |client, home| {
+        let voters = LeaseOptions::new([home.name().clone()]);
+        let options = || KeyedOptions::new("doublers");
+        let leases = Leases::start(home, voters.clone()).await?;
+        let _host = Keyed::start(&leases, options()?, |_| Doubler).await?;
+        if client.id() == home.id() {
+            return Ok(());
+        }
+
+        let leases = Leases::start(client, voters).await?;
+        let right = Keyed::<Right>::client(&leases, options()?).await?;
+        let wrong_call = Keyed::<WrongCall>::client(&leases, options()?).await?;
+        let wrong_reply = Keyed::<WrongReply>::client(&leases, options()?).await?;
+        assert_eq!(right.call_with("first", &21, 3 * TIMEOUT).await?, 42);
+        // The first call of each key finds its server, and the second goes there at once.
+        for _ in 0..2 {
+            assert_eq!(right.call("a", &21).await?, 42);
+            assert!(wrong_call.call("b", &21).await.is_err());
+            let error = wrong_reply.call("c", &21).await.unwrap_err().to_string();
+            assert!(error.contains("written as another type"), "{error}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn raw_readers_see_only_the_payload_and_forwarding_drops_the_fingerprint() {
+    sweep(async |client, home| {
+        let server = home.spawn(serve).await?;
+        let forward = async move |mut process: Process| {
+            while let Some(Input::Request(request)) = process.receive().await {
+                assert_eq!(request.payload, write_whole(&21).unwrap());
+                let reply = process.call_bytes(server, request.payload.clone(), TIMEOUT).await;
+                assert_eq!(reply, Ok(write_whole(&84_u32).unwrap()));
+                request.reply_bytes(reply.unwrap()).await.unwrap();
+            }
+        };
+        let proxy = home.spawn(forward).await?;
+        assert_eq!(client.call(proxy, &21, TIMEOUT).await, Ok(84_u32));
+
+        home.register_function_bytes("echo", async |payload| Ok(payload))?;
+        assert_eq!(client.rpc(home.id(), "echo", &21, TIMEOUT).await, Ok(42_u32));
+        Ok(())
+    });
+}
+
+#[test]
+fn an_interposer_sees_only_the_payload_and_a_rewrite_drops_the_fingerprint() {
+    for side in [Side::Sending, Side::Receiving] {
+        Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+            let cluster = cluster(&simulation).await?;
+            let to: NodeId = cluster.node(1).id();
+            cluster.node(1).register_function("double", async |n: u32| Ok::<_, ()>(2 * n))?;
+            for node in cluster.nodes() {
+                node.interpose("rewrite", move |passing: &Passing<'_>| match passing.kind {
+                    _ if passing.side != side => Verdict::Pass,
+                    Kind::Request(_) if passing.payload == [42] => Verdict::Rewrite([5][..].into()),
+                    Kind::Reply if passing.payload == [10] => Verdict::Rewrite([1][..].into()),
+                    _ => Verdict::Pass,
+                });
+            }
+            assert_eq!(cluster.node(0).rpc(to, "double", &21, TIMEOUT).await, Ok(-1));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_fingerprint_lowers_no_limit_of_size() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let mut config = partisan_proto::Config::default();
+        config.connections.max_frame = 2 << 20;
+        let builder = LocalCluster::builder(2).config(config).driver(simulation.driver());
+        let cluster = builder.start().await?;
+        cluster.join_all(TIMEOUT).await?;
+        let (client, to) = (cluster.node(0), cluster.node(1).id());
+        cluster.node(1).register_function("typed", async |it: Bytes| Ok::<_, ()>(it))?;
+        cluster.node(1).register_function_bytes("bytes", async |it| Ok(it))?;
+
+        let mut fitting = 0;
+        for length in ((2 << 20) - 100..2 << 20).step_by(7) {
+            let value = Bytes::from(vec![7; length]);
+            let raw = client.rpc_bytes(to, "bytes", write_whole(&value)?, TIMEOUT).await;
+            let typed = client.rpc::<_, Bytes>(to, "typed", &value, TIMEOUT).await;
+            assert_eq!(typed.is_ok(), raw.is_ok(), "{length}");
+            fitting += usize::from(raw.is_ok());
+        }
+        assert!((1..14).contains(&fitting), "{fitting}");
+        Ok(())
+    });
+}
