@@ -14,7 +14,7 @@
 use core::cell::Cell;
 use core::fmt;
 use core::hash::{Hash, Hasher};
-use core::num::NonZeroU32;
+use core::num::NonZeroU16;
 
 use bytes::Bytes;
 use serde::de::{DeserializeSeed, Deserializer, Error, IntoDeserializer};
@@ -24,15 +24,19 @@ use super::limited::{Check, Limited, Shape};
 use super::serialized::write_recorded;
 
 /// The error of a value that was written as another type. Postcard has no variant of its own for that.
-const MISMATCH: postcard::Error = postcard::Error::DeserializeBadCrc;
+pub(crate) const MISMATCH: postcard::Error = postcard::Error::DeserializeBadCrc;
 const VARIANTS: usize = 4;
+/// Says that a fingerprint describes only the value that its payload encloses.
+const ENCLOSED: u16 = 1 << 15;
 
 /// Describes the type of one encoded value: see the [module](self). For drivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[doc(hidden)]
 pub struct Fingerprint {
-    kinds: NonZeroU32,
-    field_names: u16,
+    /// The hash, and the bit [`ENCLOSED`].
+    kinds: NonZeroU16,
+    /// The widest part, because its collisions refuse a good value. Those of the others miss a mistake.
+    field_names: u32,
     field_order: u16,
     variants: [u16; VARIANTS],
 }
@@ -95,12 +99,12 @@ impl Fingerprint {
     /// The length on the wire, in bytes.
     pub const LENGTH: usize = 16;
 
-    /// The bytes on the wire: the parts in order, each in little-endian order.
+    /// The bytes on the wire: the field names, the kinds, the field order and the variants, each little-endian.
     #[must_use]
     pub fn to_bytes(self) -> [u8; Self::LENGTH] {
-        let parts = [self.field_names, self.field_order].into_iter().chain(self.variants);
+        let parts = [self.kinds.get(), self.field_order].into_iter().chain(self.variants);
         let rest = parts.rev().fold(0, |all, part| all << 16 | u128::from(part));
-        (rest << 32 | u128::from(self.kinds.get())).to_le_bytes()
+        (rest << 32 | u128::from(self.field_names)).to_le_bytes()
     }
 
     /// The inverse of [`Fingerprint::to_bytes`]. `None` for bytes that no value has.
@@ -109,8 +113,8 @@ impl Fingerprint {
         let all = u128::from_le_bytes(bytes.try_into().ok()?);
         let part = |index: usize| (all >> (32 + 16 * index)) as u16;
         Some(Self {
-            kinds: NonZeroU32::new(all as u32)?,
-            field_names: part(0),
+            kinds: NonZeroU16::new(part(0))?,
+            field_names: all as u32,
             field_order: part(1),
             variants: [2, 3, 4, 5].map(part),
         })
@@ -142,6 +146,17 @@ impl Fingerprint {
             _ if !from.finalize()?.is_empty() => Err(postcard::Error::DeserializeBadEncoding),
             _ => Ok(value),
         }
+    }
+
+    /// Marks this as the fingerprint of a call inside a request to a router.
+    pub(crate) fn enclose(self) -> Self {
+        Self { kinds: self.kinds | ENCLOSED, ..self }
+    }
+
+    /// The inverse of [`Fingerprint::enclose`]. `None` if this describes the whole request.
+    pub(crate) fn enclosed(self) -> Option<Self> {
+        let kinds = NonZeroU16::new(self.kinds.get() ^ ENCLOSED).filter(|it| *it < self.kinds)?;
+        Some(Self { kinds, ..self })
     }
 
     #[inline]
@@ -193,8 +208,8 @@ impl Recorder {
     #[inline]
     fn finish(&self) -> Fingerprint {
         Fingerprint {
-            kinds: NonZeroU32::new(self.kinds.get()).unwrap_or(NonZeroU32::MAX),
-            field_names: fold(self.field_names.get()),
+            kinds: NonZeroU16::new((self.kinds.get() >> 17) as u16).unwrap_or(NonZeroU16::MIN),
+            field_names: self.field_names.get(),
             field_order: fold(self.field_order.get()),
             variants: self.variants.each_ref().map(Cell::get),
         }
@@ -353,8 +368,15 @@ const fn fold(hash: u32) -> u16 {
 /// - A variant whose name the reader does not know, and whose index it has for another variant of the same layout.
 /// - Variants that have moved, after the fourth in one value. After the second, one with the index of an earlier one
 ///   is skipped too.
-/// - Any mistake in a call that a wrapping actor has inspected, that a keyed router has passed to another one, that
-///   has a timeout of more than four hours, or whose frame has no room for 16 more bytes.
+/// - About one mistake in 30,000, whose hash collides.
+///
+/// Nothing is checked in a call that:
+///
+/// - a wrapping actor has inspected, or the predicate of a selective receive decodes
+/// - a keyed router passes to another one, or gets as a `KeyedCall`
+/// - an `Endpoint` passes on as bytes, to a function or an attached process
+/// - `TestServer::call` or `World::ask` makes
+/// - has a timeout of more than four hours, or would exceed the frame limit with 16 more bytes
 #[derive(Clone, Copy, Debug)]
 pub struct NotRead<'a>(pub &'a postcard::Error);
 

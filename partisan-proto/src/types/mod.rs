@@ -43,6 +43,7 @@ pub use error::{
     TlsError,
 };
 pub use exit_reason::{ExitReason, MAX_REASON, ReasonBytes, ReasonText};
+pub(crate) use fingerprint::MISMATCH;
 pub use fingerprint::NotRead;
 #[doc(hidden)]
 pub use fingerprint::{Encoded, Fingerprint};

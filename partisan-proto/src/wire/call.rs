@@ -230,7 +230,7 @@ impl ReplyHeader {
         failure: None,
     };
 
-    /// Whether the number of this request leaves room for [`ReplyHeader::mark_fingerprint`].
+    /// Whether the number of this request has no bits in the place of [`ReplyHeader::mark_fingerprint`].
     pub(crate) const fn can_mark(request: RequestId) -> bool {
         request.number >> NUMBER_BITS == 0
     }

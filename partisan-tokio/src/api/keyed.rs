@@ -456,7 +456,9 @@ fn of_call(error: RequestError) -> Result<CallError, KeyedError> {
     match error {
         RequestError::Call(error) => Ok(error),
         RequestError::Encode(error) => Err(KeyedError::NotSent(NotWritten(&error).to_string())),
-        RequestError::Decode(error) => Err(KeyedError::Decode(error.to_string())),
+        RequestError::Decode(error) => {
+            Err(KeyedError::Decode(partisan_proto::types::NotRead(&error).to_string()))
+        }
         _ => Err(KeyedError::Stopped),
     }
 }

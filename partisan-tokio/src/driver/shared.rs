@@ -113,6 +113,7 @@ pub(crate) struct DriverCounters {
     pub(crate) report_limit: Mutex<ReportLimit>,
     pub(crate) casts_lost: AtomicU64,
     pub(crate) failed_casts: Mutex<LogLimit>,
+    pub(crate) refused_types: Mutex<LogLimit>,
     pub(crate) refused_releases: Mutex<LogLimit>,
     pub(crate) servers_killed: AtomicU64,
     pub(crate) runtime_lags: AtomicU64,

@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::{Report, SystemRequest, envelope};
 use crate::interface::{Lane, Server, Signal};
 use crate::processes::ActorContext;
+use crate::processes::call::Fingerprints;
 use crate::types::{
     CallError, Duration, Encoded, Failure, NodeId, NotRead, NotWritten, ProcessId, ProcessName,
     Reference, ReplyTo, Target,
@@ -312,11 +313,15 @@ impl<R: Term> Pending<R> {
         self.number
     }
 
-    /// Returns the result of this call if the signal completes it. If the server has written its reply as
-    /// another type of the same layout, the error is [`Failure::NotUnderstood`].
+    /// Returns the result of this call if the signal completes it.
     #[must_use]
     pub fn answer(&self, signal: &Signal) -> Option<Result<R, AnswerError>> {
         match signal {
+            Signal::Answer { number, result: Ok(reply) }
+                if *number == self.number && Fingerprints::is_refused(reply) =>
+            {
+                Some(Err(AnswerError::Decode(crate::types::MISMATCH)))
+            }
             Signal::Answer { number, result } if *number == self.number => Some(match result {
                 Ok(payload) => envelope::read(payload).map_err(AnswerError::Decode),
                 Err(error) => Err(AnswerError::Call(error.clone())),

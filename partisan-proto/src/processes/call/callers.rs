@@ -33,7 +33,7 @@ pub struct RequestMetadata {
 #[doc(hidden)]
 pub trait SharedCallers: Send + Sync + RefUnwindSafe {
     /// Calls [`CallTable::take_request`](super::CallTable::take_request) and
-    /// `CallTable::metadata_of` under one lock, on the table that holds
+    /// `CallTable::take_metadata` under one lock, on the table that holds
     /// this request.
     fn take_request(
         &self,
@@ -192,9 +192,9 @@ impl Callers {
             Source::Copied(copied) => {
                 let Copied { waits, queue, taken, atomic_counters, .. } = &mut **copied;
                 taken.iter_mut().for_each(|taken| taken.push(*request));
-                let (wait, trace) =
+                let (mut wait, trace) =
                     waits.get_mut(request).map(|(wait, trace)| (wait, *trace)).unzip();
-                let fingerprint = wait.as_ref().and_then(|wait| wait.fingerprint);
+                let fingerprint = wait.as_mut().and_then(|wait| wait.fingerprint.take());
                 let metadata = RequestMetadata { trace: trace.flatten(), fingerprint };
                 (queue.take((request, wait), serving, atomic_counters, || now), metadata)
             }

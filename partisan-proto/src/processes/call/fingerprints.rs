@@ -1,7 +1,7 @@
 //! Carries the [`Fingerprint`]s of calls and replies beside their payloads.
 //!
 //! A request's fingerprint is part of its open call, and its server gets it when it dequeues the request.
-//! Between nodes it is a trailer, which is added once the peer is known to read it and the frame has room.
+//! Between nodes it is a trailer, which is added once the peer is known to read it and the frame stays within its limit.
 //! Effects and signals have no field for it, so each actor keeps those of its own in [`Fingerprints`].
 
 use alloc::collections::VecDeque;
@@ -13,15 +13,17 @@ use serde::de::DeserializeOwned;
 
 use super::backlog::{CallMessage, Outgoing};
 use super::{CallDriver, CallRoute, Calls};
-use crate::interface::{Lane, ProcessAct, Server};
-use crate::processes::ActorContext;
+use crate::interface::ProcessAct;
 use crate::types::ordered::OrderedMap;
-use crate::types::{CallError, Duration, Encoded, Failure, Fingerprint, ReplyTo};
+use crate::types::{CallError, Fingerprint, NotRead, ReplyTo};
 use crate::wire::{MAX_REQUEST_HEADER, ReplyHeader};
 
 /// The maximum number of fingerprints that an actor keeps for effects that are not performed. Only those
 /// of dropped effects accumulate, and a further one evicts one of them.
 const MAX_PLANNED: usize = 1 << 14;
+
+/// Replaces a reply of another type, and is known by its address. No varint is this long.
+static REFUSED_REPLY: [u8; 20] = [0xFF; 20];
 
 /// Decodes a reply only to check it.
 type ReplyCheck = fn(Fingerprint, &[u8]) -> bool;
@@ -43,7 +45,7 @@ pub(crate) struct Fingerprints {
     /// Those of the replies in the mailbox, unless they are `shared`.
     pub(crate) queued: OrderedMap<u64, Fingerprint>,
     pub(crate) shared: Option<Arc<dyn SharedAnswers>>,
-    /// The types that the open calls of a [`Pending`](crate::processes::behaviour::Pending) expect.
+    /// The types that the open calls of a `Pending` expect.
     checks: OrderedMap<u64, ReplyCheck>,
     /// Those of the effects, in their order.
     planned: VecDeque<(Planned, Fingerprint)>,
@@ -59,6 +61,28 @@ enum Planned {
 }
 
 impl Fingerprints {
+    #[inline]
+    pub(crate) fn plan_call(&mut self, number: u64, fingerprint: Fingerprint) {
+        self.plan(Planned::Call(number), fingerprint);
+    }
+
+    #[inline]
+    pub(crate) fn plan_reply(&mut self, to: ReplyTo, reply: &[u8], fingerprint: Fingerprint) {
+        self.plan(Planned::Reply(to, reply.len()), fingerprint);
+    }
+
+    pub(crate) fn expect_reply<R: DeserializeOwned>(&mut self, number: u64) {
+        self.checks.insert(number, |fingerprint, reply| {
+            let read = Fingerprint::read::<R>(Some(fingerprint), reply);
+            read.is_err_and(|error| NotRead(&error).is_mismatch())
+        });
+    }
+
+    /// Whether this stands for a reply that [`Fingerprints::on_answer`] has refused.
+    pub(crate) fn is_refused(reply: &[u8]) -> bool {
+        core::ptr::eq(reply, REFUSED_REPLY.as_slice())
+    }
+
     #[inline]
     fn plan(&mut self, effect: Planned, fingerprint: Fingerprint) {
         if self.planned.len() == MAX_PLANNED {
@@ -102,7 +126,7 @@ impl Fingerprints {
     }
 
     /// Handles the outcome of a call before its actor does. A reply that its `Pending` would read as
-    /// another type becomes a failure, because `Pending::answer` sees only the signal.
+    /// another type is replaced, because `Pending::answer` sees only the signal.
     pub(crate) fn on_answer(&mut self, number: u64, result: &mut Result<Bytes, CallError>) {
         let check = self.checks.remove(&number);
         let Ok(reply) = result else { return };
@@ -112,7 +136,7 @@ impl Fingerprints {
         };
         self.answer = fingerprint.map(|it| (number, it));
         if check.zip(fingerprint).is_some_and(|(is_mismatch, it)| is_mismatch(it, reply)) {
-            *result = Err(CallError::Failed(Failure::NotUnderstood));
+            *reply = Bytes::from_static(&REFUSED_REPLY);
         }
     }
 
@@ -125,66 +149,6 @@ impl Fingerprints {
     pub(crate) fn forget(&mut self, number: u64) {
         self.checks.remove(&number);
         self.queued.remove(&number);
-    }
-}
-
-impl ActorContext<'_> {
-    pub(crate) fn fingerprints(&mut self) -> Option<&mut Fingerprints> {
-        self.callers.as_mut().map(|callers| &mut callers.fingerprints)
-    }
-
-    /// Whether this actor's own values have fingerprints, which those of the library do not.
-    pub(crate) fn checks_types(&self) -> bool {
-        self.callers.as_ref().is_some_and(|callers| !callers.handlers.is_of_library())
-    }
-
-    /// The fingerprint of the request that is being handled.
-    pub(crate) fn request_fingerprint(&self) -> Option<Fingerprint> {
-        self.callers.as_ref()?.fingerprints.request
-    }
-
-    /// The fingerprint of the reply that is being handled, if it is to this call.
-    pub(crate) fn answer_fingerprint(&self, number: u64) -> Option<Fingerprint> {
-        self.callers.as_ref()?.fingerprints.of_answer(number)
-    }
-
-    /// Decodes the call in the request that is being handled.
-    #[inline]
-    pub(crate) fn read_call<T: DeserializeOwned>(&self, call: &[u8]) -> Result<T, postcard::Error> {
-        Fingerprint::read(self.request_fingerprint().filter(|_| self.checks_types()), call)
-    }
-
-    /// Like [`ActorContext::call_on`], with the fingerprint of the request.
-    pub(crate) fn call_encoded(
-        &mut self,
-        server: Server,
-        request: Encoded,
-        timeout: Option<Duration>,
-        lane: Lane,
-    ) -> u64 {
-        let number = self.call_on(server, request.bytes, timeout, lane);
-        if let Some((all, fingerprint)) = self.fingerprints().zip(request.fingerprint) {
-            all.plan(Planned::Call(number), fingerprint);
-        }
-        number
-    }
-
-    /// Fails this call if its reply was not written as an `R`.
-    pub(crate) fn expect_reply<R: DeserializeOwned>(&mut self, number: u64) {
-        let is_mismatch: ReplyCheck = |fingerprint, reply| {
-            let read = Fingerprint::read::<R>(Some(fingerprint), reply);
-            read.is_err_and(|error| crate::types::NotRead(&error).is_mismatch())
-        };
-        self.fingerprints().into_iter().for_each(|it| _ = it.checks.insert(number, is_mismatch));
-    }
-
-    /// Like [`ActorContext::reply`], with the fingerprint of the reply.
-    #[inline]
-    pub(crate) fn reply_encoded(&mut self, reply_to: ReplyTo, reply: Encoded) {
-        if let Some((all, fingerprint)) = self.fingerprints().zip(reply.fingerprint) {
-            all.plan(Planned::Reply(reply_to, reply.bytes.len()), fingerprint);
-        }
-        self.reply(reply_to, Ok(reply.bytes));
     }
 }
 
@@ -201,7 +165,7 @@ impl<D: CallDriver> Calls<D> {
             _ => return,
         };
 
-        // A fingerprint never makes a call fail, so it needs room beside the longest header.
+        // A fingerprint never makes a call fail, so it must fit beside the longest header.
         let max_len = 1 + 2 + MAX_REQUEST_HEADER + payload.len() + Fingerprint::LENGTH;
         if self.0.takes_fingerprint(route.peer, max_len) {
             *payload = append(core::mem::take(payload), &fingerprint.to_bytes());

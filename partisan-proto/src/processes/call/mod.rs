@@ -136,6 +136,7 @@ use core::ops::DerefMut;
 pub(crate) use self::callers::Callers;
 pub use self::callers::{RequestMetadata, SharedCallers};
 pub(crate) use self::ended::{ask_which_ended, read_ended};
+pub(crate) use self::fingerprints::Fingerprints;
 pub use self::fingerprints::SharedAnswers;
 pub use self::followers::follower_bytes;
 pub use self::functions::{CastAdmission, FunctionLimit, FunctionPermit};

@@ -140,8 +140,7 @@ impl ServerQueue {
                 Turn::Begin(None)
             }
             wait if serving.take == Take::Seen => {
-                // The wrapper may pass on another payload.
-                wait.into_iter().for_each(|it| (it.keeps_error, it.fingerprint) = (true, None));
+                wait.into_iter().for_each(|wait| wait.keeps_error = true);
                 Turn::Begin(None)
             }
             // The fast path for most local calls, which avoids reading the clock.

@@ -110,20 +110,18 @@ impl<C> CallSlot<C> {
             .filter(|call| call.request == request && serving.take != Take::Postponed)?;
         if serving.take == Take::Seen {
             call.is_seen = true;
-            call.fingerprint = None;
             return Some(Turn::Begin(None));
         }
         call.is_taken = true;
         Some(Turn::Begin(call.timeout()))
     }
 
-    /// Like [`CallTable::metadata_of`], for the call in this slot.
+    /// Like [`CallTable::take_metadata`], for the call in this slot.
     #[inline]
-    #[must_use]
-    pub fn metadata(&self) -> RequestMetadata {
+    pub fn take_metadata(&mut self) -> RequestMetadata {
         RequestMetadata {
             trace: None,
-            fingerprint: self.call.as_ref().and_then(|it| it.fingerprint),
+            fingerprint: self.call.as_mut().and_then(|it| it.fingerprint.take()),
         }
     }
 
@@ -247,7 +245,7 @@ mod tests {
         let mut slot = slot(None);
         assert_eq!(slot.take_request(OTHER, Serving::default()), None);
         assert_eq!(slot.on_reply(OTHER, &Ok(())), None);
-        assert_eq!(slot.on_reply(REQUEST, &Err(Failure::Overloaded)), None);
+        assert_eq!(slot.on_reply::<()>(REQUEST, &Err(Failure::Overloaded)), None);
         assert_eq!(slot.on_reply(REQUEST, &Ok(())), Some(CALLER));
         assert_eq!(slot.on_reply(REQUEST, &Ok(())), None);
 

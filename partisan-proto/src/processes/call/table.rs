@@ -166,11 +166,11 @@ impl<C> CallTable<C> {
     }
 
     /// What has come beside the payload of a request that this node has received and not yet replied to.
+    /// Only its first reader gets the fingerprint, because that may pass on another payload.
     #[doc(hidden)]
     #[inline]
-    #[must_use]
-    pub fn metadata_of(&self, request: &ReplyTo) -> RequestMetadata {
-        let fingerprint = self.open.get(request).and_then(|call| call.wait.fingerprint);
+    pub fn take_metadata(&mut self, request: &ReplyTo) -> RequestMetadata {
+        let fingerprint = self.open.get_mut(request).and_then(|call| call.wait.fingerprint.take());
         RequestMetadata { trace: self.trace_of(request), fingerprint }
     }
 

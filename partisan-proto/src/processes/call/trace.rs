@@ -96,7 +96,7 @@ impl Handlers {
         Self { is_of_library, ..Self::default() }
     }
 
-    pub(super) const fn is_of_library(&self) -> bool {
+    pub(crate) const fn is_of_library(&self) -> bool {
         self.is_of_library
     }
 

@@ -238,12 +238,34 @@ impl GroupServer {
     ) {
         self.holders.callers -= callers.len();
         for (caller, candidate) in callers {
-            let reply = match candidate.filter(|_| !cx.is_abandoned(&caller.reply_to())) {
-                Some(process) => self.serve(cx, GroupCall::Register(name.clone(), process)),
-                None => self.look_up(name),
+            let call = match candidate.filter(|_| !cx.is_abandoned(&caller.reply_to())) {
+                Some(process) => GroupCall::Register(name.clone(), process),
+                None => GroupCall::Whereis(name.clone()),
+            };
+            let reply = match self.must_await_names(&call) {
+                true if self.waiting_names.len() < MAX_WAITING => {
+                    self.waiting_names.push((call, caller));
+                    continue;
+                }
+                true => GroupReply::Full,
+                false => self.serve(cx, call),
             };
             caller.reply(cx, &reply);
         }
+    }
+
+    /// Whether a request must wait for the catch-up.
+    pub(super) fn must_await_names(&self, call: &GroupCall) -> bool {
+        self.replication.awaits_names()
+            && match call {
+                // A name that looks free may have a holder on another node.
+                GroupCall::Register(name, _) | GroupCall::Whereis(name) => {
+                    self.holder_of(name).is_none()
+                }
+                // An unregistration must not overtake a deferred registration of the same name.
+                GroupCall::Unregister(..) => true,
+                _ => false,
+            }
     }
 
     /// Resolves a conflict: the process with the smallest identifier keeps the name. Each server evicts

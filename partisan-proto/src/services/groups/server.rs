@@ -587,17 +587,7 @@ impl GenServer for GroupServer {
             return CallResult::later();
         }
 
-        let must_wait = self.replication.awaits_names()
-            && match &call {
-                // During the catch-up, a name that looks free may have a holder on another node.
-                GroupCall::Register(name, _) | GroupCall::Whereis(name) => {
-                    self.records.at(&Place::Name(name.clone())).next().is_none()
-                }
-                // An unregistration must not overtake a deferred registration of the same name.
-                GroupCall::Unregister(..) => true,
-                _ => false,
-            };
-        if must_wait {
+        if self.must_await_names(&call) {
             if self.waiting_names.len() >= MAX_WAITING {
                 return CallResult::reply(GroupReply::Full);
             }

@@ -198,6 +198,10 @@ impl<P: Protocol> KeyedProtocol<P> {
         let head = crate::types::append(alloc::vec![CALL], &(key, timeout));
         let written = head.and_then(|head| Encoded::write_behind(&head, call));
         written
+            .map(|it| Encoded {
+                fingerprint: it.fingerprint.map(crate::types::Fingerprint::enclose),
+                ..it
+            })
             .map_err(|error| KeyedError::NotSent(format!("{}", crate::types::NotWritten(&error))))
     }
 }

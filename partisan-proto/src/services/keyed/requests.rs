@@ -219,7 +219,7 @@ impl Requests {
                 let call = Call {
                     reply_to,
                     payload,
-                    fingerprint: cx.request_fingerprint(),
+                    fingerprint: cx.request_fingerprint().and_then(Fingerprint::enclosed),
                     pool,
                     arrived_at,
                     deadline,
@@ -769,8 +769,9 @@ impl Requests {
 
     fn finish(&mut self, cx: &mut ActorContext<'_>, id: u64, outcome: Result<Bytes, KeyedError>) {
         if let Some((key, call)) = self.remove(id) {
-            // Only the server's own reply has a fingerprint.
-            let fingerprint = call.sent.and_then(|number| cx.answer_fingerprint(number));
+            // Only the server's own reply has a fingerprint, and only a caller that has enclosed one expects it.
+            let fingerprint =
+                call.fingerprint.and(call.sent).and_then(|number| cx.answer_fingerprint(number));
             let outcome = outcome.map(|bytes| Encoded { bytes, fingerprint });
             self.answer(cx, call.reply_to, &key, outcome, call.is_counted);
         }

@@ -505,8 +505,9 @@ impl Node {
     /// [`RequestError::Encode`]; [`RequestError::Stopped`] when the node has stopped. It is not an
     /// error when the caller does not exist any more.
     pub async fn answer<R: Term>(&self, caller: Caller<R>, reply: &R) -> Result<(), RequestError> {
-        let reply = Caller::write(reply).map_err(RequestError::Encode)?;
-        self.reply(caller.reply_to(), Ok(reply)).await
+        let reply = Encoded::write(reply).map_err(RequestError::Encode)?;
+        self.budget.spend().await;
+        Ok(self.driver.reply(self.order.sender(), caller.reply_to(), Ok(reply)).await?)
     }
 }
 

@@ -84,6 +84,7 @@ impl Request {
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, postcard::Error> {
         let written = self.fingerprint.filter(|(_, location)| *location == self.payload_location());
         Fingerprint::read(written.map(|(fingerprint, _)| fingerprint), &self.payload)
+            .inspect_err(|error| self.driver.on_request_not_read(error, std::any::type_name::<T>()))
     }
 
     /// The time until the caller's timeout, or zero if it no longer waits. `None` for a call

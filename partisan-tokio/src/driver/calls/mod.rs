@@ -213,9 +213,18 @@ impl Driver {
         }
     }
 
+    /// Logs a request that was written as another type, because postcard's error cannot say so.
+    #[cold]
+    pub(crate) fn on_request_not_read(&self, error: &postcard::Error, expected: &str) {
+        let cause = partisan_proto::types::NotRead(error);
+        if cause.is_mismatch() && self.counters.refused_types.lock().admit(expected) {
+            caught(|| tracing::warn!(expected, "a request does not decode: {cause}"));
+        }
+    }
+
     /// The metadata of a request to a function, which never uses a slot.
-    pub(crate) fn metadata_of(&self, request: &ReplyTo) -> RequestMetadata {
-        self.table_of(request).table().metadata_of(request)
+    pub(crate) fn take_metadata(&self, request: &ReplyTo) -> RequestMetadata {
+        self.table_of(request).table().take_metadata(request)
     }
 
     /// The table that holds a call, whether its caller is local or remote. Moves the call there from
@@ -239,12 +248,12 @@ impl SharedCallers for Driver {
         if let Some(mut slot) = shard.and_then(|shard| shard.slot_of(id))
             && let Some(turn) = slot.take_request(id, serving)
         {
-            return (turn, slot.metadata());
+            return (turn, slot.take_metadata());
         }
         let mut table = self.table_of(request).table();
         (
             table.take_request(request, (server, serving), || self.clock()),
-            table.metadata_of(request),
+            table.take_metadata(request),
         )
     }
 

@@ -170,7 +170,7 @@ impl Functions {
         driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
         let queued = || {
-            let origin = Origin::Queue(driver.metadata_of(&reply_to));
+            let origin = Origin::Queue(driver.take_metadata(&reply_to));
             Invocation { origin, ..invocation.clone() }
         };
         let admission = self.limit.lock().admit_cast(invocation.payload.len(), queued);

@@ -9,14 +9,14 @@ use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     AnswerError, AsyncContext, AsyncServer, AsyncServerProcess, CallResult, Caller, GenServer,
-    Never, Next, Pending, Protocol, ServerProcess, ServerRef, Term,
+    Info, Never, Next, Pending, Protocol, ServerProcess, ServerRef, Term,
 };
 use partisan_proto::processes::client::{self, ServiceError};
 use partisan_proto::types::{CallError, Failure, NotRead, write_whole};
-use partisan_proto::{Contact, Duration, NodeId, ProcessId, Signal};
+use partisan_proto::{Contact, Duration, NodeId, ProcessId};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_tokio::calls::RequestError;
-use partisan_tokio::leases::{LeaseOptions, Leases};
+use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::process::{Input, Process};
 use partisan_tokio::testing::LocalCluster;
 use partisan_tokio::{Keyed, KeyedOptions, Node};
@@ -91,9 +91,7 @@ impl AsyncServer for Client {
         let right = cx.call(&ServerRef::<Right>::new(server), &21, None).await;
         let call = cx.call(&ServerRef::<WrongCall>::new(server), &21, None).await;
         let reply = cx.call(&ServerRef::<WrongReply>::new(server), &21, None).await;
-        let is_mismatch =
-            matches!(reply, Err(AnswerError::Decode(it)) if NotRead(&it).is_mismatch());
-        (right.unwrap(), call == Err(REFUSED.into()), is_mismatch)
+        (right.unwrap(), call == Err(REFUSED.into()), is_mismatch(reply))
     }
 }
 
@@ -118,18 +116,23 @@ impl GenServer for Client {
         match cast {}
     }
 
-    fn handle_signal(&mut self, signal: Signal, cx: &mut ActorContext<'_>) -> Next<Self> {
+    fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
+        let Info::Signal(signal) = info else { panic!("{info:?}") };
         let ([right, call], reply) = self.pending.unwrap();
         if let Some(answer) = right.answer(&signal) {
             self.outcome.0 = answer.unwrap();
         } else if let Some(answer) = call.answer(&signal) {
             self.outcome.1 = answer == Err(REFUSED.into());
         } else if let Some(answer) = reply.answer(&signal) {
-            self.outcome.2 = answer == Err(REFUSED.into());
+            self.outcome.2 = is_mismatch(answer);
             self.caller.take().unwrap().reply(cx, &self.outcome);
         }
         Next::Wait
     }
+}
+
+fn is_mismatch(answer: Result<i32, AnswerError>) -> bool {
+    matches!(answer, Err(AnswerError::Decode(error)) if NotRead(&error).is_mismatch())
 }
 
 async fn cluster(simulation: &Simulation) -> Outcome<LocalCluster> {
@@ -182,7 +185,10 @@ fn functions_check_their_arguments_and_results() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_tcp_functions_and_actors_check_types() -> Outcome {
-    let cluster = LocalCluster::builder(2).unique_name().start().await?;
+    let cluster = LocalCluster::builder(2)
+        .config(partisan_tests::tcp_config(partisan_proto::Config::default()))
+        .start()
+        .await?;
     cluster.join_all(TIMEOUT).await?;
     check_functions(cluster.node(0), cluster.node(1)).await?;
     check_actors(cluster.node(0), cluster.node(1)).await
@@ -319,19 +325,20 @@ fn on_endpoints_requests_and_actors_check_calls_and_replies() {
 
 #[test]
 fn keyed_calls_are_checked_through_the_router_and_directly() {
-    sweep(async |client, home| {
-        let voters = LeaseOptions::new([home.name().clone()]);
-        let options = || KeyedOptions::new("doublers");
-        let leases = Leases::start(home, voters.clone()).await?;
-        let _host = Keyed::start(&leases, options()?, |_| Doubler).await?;
-        if client.id() == home.id() {
-            return Ok(());
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = LocalCluster::builder(4).driver(simulation.driver()).start().await?;
+        cluster.join_all(TIMEOUT).await?;
+        let voters = LeaseOptions::new(&[cluster.node(0).name().clone()]);
+        let options = KeyedOptions::new("doublers")?;
+        let leases = cluster.node(0).leases(voters.clone()).await?;
+        let _host = Keyed::start(&leases, options.clone(), |_| ServerProcess::new(Doubler)).await?;
+        for node in &cluster.nodes()[1..] {
+            node.leases(voters.clone()).await?;
         }
 
-        let leases = Leases::start(client, voters).await?;
-        let right = Keyed::<Right>::client(&leases, options()?).await?;
-        let wrong_call = Keyed::<WrongCall>::client(&leases, options()?).await?;
-        let wrong_reply = Keyed::<WrongReply>::client(&leases, options()?).await?;
+        let right = Keyed::<Right>::client(cluster.node(1), options.clone()).await?;
+        let wrong_call = Keyed::<WrongCall>::client(cluster.node(2), options.clone()).await?;
+        let wrong_reply = Keyed::<WrongReply>::client(cluster.node(3), options).await?;
         assert_eq!(right.call_with("first", &21, 3 * TIMEOUT).await?, 42);
         // The first call of each key finds its server, and the second goes there at once.
         for _ in 0..2 {

@@ -57,8 +57,8 @@ types! {
     enum WiderOrder { Buy(u64), Sell(u64) }
     enum SignedOrder { Buy(i32), Sell(i32) }
     #[serde(rename_all = "snake_case")] enum LowerCase { Buy(u32), Sell(u32) }
-    enum SkipsFirst { #[serde(skip)] Local, Read(u32), Delete(u32) }
-    enum SkipsLast { Read(u32), Delete(u32), #[serde(skip)] Local }
+    #[allow(dead_code)] enum SkipsFirst { #[serde(skip)] Local, Read(u32), Delete(u32) }
+    #[allow(dead_code)] enum SkipsLast { Read(u32), Delete(u32), #[serde(skip)] Local }
     enum Level { Low, High }
     enum Levels { Low, High, Highest }
     enum OpenLevel { Low, High, #[serde(other)] Unknown }
@@ -192,6 +192,8 @@ fn renames_aliases_and_appended_variants_are_accepted() {
     reads(Levels::High, Level::High);
     reads(Levels::Highest, OpenLevel::Unknown);
     reads_itself(Aliased { source: 1, target: 2 });
+    reads_itself(vec![Aliased { source: 1, target: 2 }; 66_482]);
+    reads(vec![TRANSFER; 83_373], vec![HalfRenamed { from: 1, target: 2 }; 83_373]);
     reads_itself(OldNames::Offer(5));
     reads_itself(SkipsLast::Delete(7));
 }
@@ -257,7 +259,7 @@ fn another_signedness_or_kind_of_number_is_refused() {
     refuses::<u16>(21_u8);
     refuses::<u8>(21_u16);
     refuses::<i8>(200_u8);
-    refuses::<i16>(-2_i8);
+    refuses::<i16>(2_i8);
     refuses::<u8>(true);
     refuses::<bool>(1_u32);
     refuses::<f32>([1_u8, 2, 3, 4]);

@@ -4,6 +4,8 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
+
 use super::super::*;
 use super::{SECOND, bytes};
 use crate::config::CallConfig;
@@ -51,12 +53,7 @@ impl CallDriver for &mut Recorder {
         Ok(())
     }
 
-    fn complete(
-        &mut self,
-        caller: u64,
-        _: ReplyTo,
-        outcome: Result<crate::types::Encoded, CallError>,
-    ) {
+    fn complete(&mut self, caller: u64, _: ReplyTo, outcome: Result<Encoded, CallError>) {
         self.outcomes.push((caller, outcome.map(|reply| reply.bytes)));
     }
 
