@@ -100,6 +100,7 @@ impl Fingerprint {
     pub const LENGTH: usize = 16;
 
     /// The bytes on the wire: the field names, the kinds, the field order and the variants, each little-endian.
+    #[inline]
     #[must_use]
     pub fn to_bytes(self) -> [u8; Self::LENGTH] {
         let parts = [self.kinds.get(), self.field_order].into_iter().chain(self.variants);
@@ -108,6 +109,7 @@ impl Fingerprint {
     }
 
     /// The inverse of [`Fingerprint::to_bytes`]. `None` for bytes that no value has.
+    #[inline]
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let all = u128::from_le_bytes(bytes.try_into().ok()?);
@@ -163,7 +165,7 @@ impl Fingerprint {
     const fn admits(self, read: Self) -> bool {
         let has_moved_fields =
             self.field_names == read.field_names && self.field_order != read.field_order;
-        self.kinds.get() == read.kinds.get() && !has_moved_fields
+        self.kinds.get() & !ENCLOSED == read.kinds.get() && !has_moved_fields
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) const FEATURE_FINGERPRINTS: u64 = 1 << 27;
 const TIMED: u64 = 0x71AE;
 /// As [`TIMED`], for a request that also carries a trace context.
 const TRACED: u64 = 0x71AF;
-/// Toggles either marker for a request whose payload ends in a [`Fingerprint`].
+/// Toggles either marker for a request whose payload begins with a [`Fingerprint`].
 const FINGERPRINT_BIT: u64 = 2;
 /// The marker of such a request without a trace context, and of such a reply.
 const FINGERPRINTED: u64 = TIMED ^ FINGERPRINT_BIT;
@@ -155,12 +155,12 @@ impl RequestHeader {
         is_timed
     }
 
-    /// Marks the payload as ending in a [`Fingerprint`], which follows any trace context. Call this last.
+    /// Marks the payload as beginning with a [`Fingerprint`]. Call this last.
     /// Returns `false` and changes nothing unless [`RequestHeader::with_timeout`] has marked the header.
     ///
     /// ```text
     /// number  = 0x71AC, or 0x71AD with a trace context  number:48
-    /// payload = request  [trace context]  fingerprint[16]
+    /// payload = fingerprint[16]  request  [trace context]
     /// ```
     #[doc(hidden)]
     pub const fn mark_fingerprint(&mut self) -> bool {
@@ -189,7 +189,10 @@ impl RequestHeader {
     /// before [`RequestHeader::take_timeout`], which removes the mark.
     #[inline]
     pub fn take_trace(&self, payload: &mut Bytes) -> Option<TraceParent> {
-        let (request, trace) = self.split_trace(payload);
+        if self.has_fingerprint() {
+            split_off_fingerprint(payload);
+        }
+        let (request, trace) = self.split_at_trace(payload);
         let length = request.len();
         let trace = TraceParent::from_bytes(trace);
         payload.truncate(length);
@@ -200,6 +203,11 @@ impl RequestHeader {
     #[inline]
     pub(crate) fn split_trace<'a>(&self, payload: &'a [u8]) -> (&'a [u8], &'a [u8]) {
         let payload = if self.has_fingerprint() { without_fingerprint(payload) } else { payload };
+        self.split_at_trace(payload)
+    }
+
+    #[inline]
+    const fn split_at_trace<'a>(&self, payload: &'a [u8]) -> (&'a [u8], &'a [u8]) {
         match payload.len().checked_sub(TraceParent::LENGTH) {
             Some(length) if (self.request.number >> NUMBER_BITS) | FINGERPRINT_BIT == TRACED => {
                 payload.split_at(length)
@@ -210,14 +218,14 @@ impl RequestHeader {
 }
 
 fn without_fingerprint(payload: &[u8]) -> &[u8] {
-    &payload[..payload.len().saturating_sub(Fingerprint::LENGTH)]
+    payload.get(Fingerprint::LENGTH..).unwrap_or_default()
 }
 
 #[inline]
 fn split_off_fingerprint(payload: &mut Bytes) -> Option<Fingerprint> {
-    let length = without_fingerprint(payload).len();
-    let fingerprint = Fingerprint::from_bytes(&payload[length..]);
-    payload.truncate(length);
+    let length = payload.len().min(Fingerprint::LENGTH);
+    let fingerprint = Fingerprint::from_bytes(&payload[..length]);
+    bytes::Buf::advance(payload, length);
     fingerprint
 }
 
@@ -235,11 +243,11 @@ impl ReplyHeader {
         request.number >> NUMBER_BITS == 0
     }
 
-    /// Marks the payload as ending in a [`Fingerprint`].
+    /// Marks the payload as beginning with a [`Fingerprint`].
     ///
     /// ```text
     /// number  = 0x71AC  number:48
-    /// payload = reply  fingerprint[16]
+    /// payload = fingerprint[16]  reply
     /// ```
     #[doc(hidden)]
     pub const fn mark_fingerprint(&mut self) {

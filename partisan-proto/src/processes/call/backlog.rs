@@ -25,8 +25,7 @@ use super::wait::{Limit, Wait};
 use crate::interface::Share;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    Duration, Failure, Fingerprint, Incarnation, Instant, NodeId, ReplyTo, RequestId, Serial,
-    TraceParent,
+    Duration, Failure, Incarnation, Instant, NodeId, ReplyTo, RequestId, Serial, TraceParent,
 };
 use crate::wire::{CallFrame, Frame, ProcessMessage, ReplyHeader, RequestHeader, ServerAt};
 
@@ -204,36 +203,29 @@ impl Outgoing {
     #[inline]
     pub(super) fn to_frame(&self, now: impl FnOnce() -> Instant) -> CallFrame<'_> {
         let ReplyTo { birth, request, .. } = self.address;
+        let fingerprint = self.wait.fingerprint.filter(|_| self.wait.sends_fingerprint);
 
         match &self.message {
             CallMessage::Request(to, payload) => {
                 let header = RequestHeader { birth, request, to: to.clone() };
                 let mut header = header.with_timeout(self.wait.left(now()));
-                // Remove the trailers that the header cannot flag.
-                let Wait { is_traced, has_trailing_fingerprint, .. } = self.wait;
-                let mut excess = 0;
-                if is_traced && !header.mark_trace() {
-                    excess += TraceParent::LENGTH;
+                // The trace context is at the end of the payload. Remove it if the header cannot flag it.
+                let mut payload = Cow::Borrowed(payload);
+                if self.wait.is_traced && !header.mark_trace() {
+                    let length = payload.len().saturating_sub(TraceParent::LENGTH);
+                    payload.to_mut().truncate(length);
                 }
-                if has_trailing_fingerprint && !header.mark_fingerprint() {
-                    excess += Fingerprint::LENGTH;
-                }
-                let payload = match excess {
-                    0 => Cow::Borrowed(payload),
-                    _ => Cow::Owned(payload.slice(..payload.len().saturating_sub(excess))),
-                };
-                CallFrame::Request(header, payload)
+                let fingerprint = fingerprint.filter(|_| header.mark_fingerprint());
+                CallFrame::Request(header, fingerprint, payload)
             }
             CallMessage::Reply(Ok(payload)) => {
                 let mut header = ReplyHeader { birth, request, failure: None };
-                if self.wait.has_trailing_fingerprint {
-                    header.mark_fingerprint();
-                }
-                CallFrame::Reply(header, Cow::Borrowed(payload))
+                fingerprint.inspect(|_| header.mark_fingerprint());
+                CallFrame::Reply(header, fingerprint, Cow::Borrowed(payload))
             }
             CallMessage::Reply(Err(failure)) => {
                 let failure = Some(failure.clone());
-                CallFrame::Reply(ReplyHeader { birth, request, failure }, Cow::default())
+                CallFrame::Reply(ReplyHeader { birth, request, failure }, None, Cow::default())
             }
             CallMessage::Abandon => {
                 CallFrame::Other(Frame::Signal(Box::new(ProcessMessage::Abandon {

@@ -1,14 +1,14 @@
 //! Carries the [`Fingerprint`]s of calls and replies beside their payloads.
 //!
 //! A request's fingerprint is part of its open call, and its server gets it when it dequeues the request.
-//! Between nodes it is a trailer, which is added once the peer is known to read it and the frame stays within its limit.
+//! Between nodes it precedes the payload, if the peer reads it and the frame stays within its limit.
 //! Effects and signals have no field for it, so each actor keeps those of its own in [`Fingerprints`].
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use core::panic::RefUnwindSafe;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::backlog::{CallMessage, Outgoing};
@@ -43,10 +43,10 @@ pub(crate) struct Fingerprints {
     /// That of the last reply, with the number of its call.
     answer: Option<(u64, Fingerprint)>,
     /// Those of the replies in the mailbox, unless they are `shared`.
-    pub(crate) queued: OrderedMap<u64, Fingerprint>,
+    pub(crate) queued: ByCall<Fingerprint>,
     pub(crate) shared: Option<Arc<dyn SharedAnswers>>,
     /// The types that the open calls of a `Pending` expect.
-    checks: OrderedMap<u64, ReplyCheck>,
+    checks: ByCall<ReplyCheck>,
     /// Those of the effects, in their order.
     planned: VecDeque<(Planned, Fingerprint)>,
     /// Those of the effects that later ones have overtaken.
@@ -128,11 +128,11 @@ impl Fingerprints {
     /// Handles the outcome of a call before its actor does. A reply that its `Pending` would read as
     /// another type is replaced, because `Pending::answer` sees only the signal.
     pub(crate) fn on_answer(&mut self, number: u64, result: &mut Result<Bytes, CallError>) {
-        let check = self.checks.remove(&number);
+        let check = self.checks.remove(number);
         let Ok(reply) = result else { return };
         let fingerprint = match &self.shared {
             Some(shared) => shared.take_fingerprint(number),
-            None => self.queued.remove(&number),
+            None => self.queued.remove(number),
         };
         self.answer = fingerprint.map(|it| (number, it));
         if check.zip(fingerprint).is_some_and(|(is_mismatch, it)| is_mismatch(it, reply)) {
@@ -147,17 +147,17 @@ impl Fingerprints {
 
     /// Forgets a call whose outcome the actor will not get.
     pub(crate) fn forget(&mut self, number: u64) {
-        self.checks.remove(&number);
-        self.queued.remove(&number);
+        self.checks.remove(number);
+        self.queued.remove(number);
     }
 }
 
 impl<D: CallDriver> Calls<D> {
-    /// Appends the fingerprint of a message that is about to take this route, or drops it.
+    /// Decides whether a message that is about to take this route carries its fingerprint.
     #[inline]
     pub(super) fn add_fingerprint(&self, route: CallRoute, outgoing: &mut Outgoing) {
-        let Some(fingerprint) = outgoing.wait.fingerprint.take() else { return };
-        let payload = match &mut outgoing.message {
+        let payload = match &outgoing.message {
+            _ if outgoing.wait.fingerprint.is_none() => return,
             CallMessage::Request(_, payload) => payload,
             CallMessage::Reply(Ok(payload)) if ReplyHeader::can_mark(outgoing.address.request) => {
                 payload
@@ -167,22 +167,37 @@ impl<D: CallDriver> Calls<D> {
 
         // A fingerprint never makes a call fail, so it must fit beside the longest header.
         let max_len = 1 + 2 + MAX_REQUEST_HEADER + payload.len() + Fingerprint::LENGTH;
-        if self.0.takes_fingerprint(route.peer, max_len) {
-            *payload = append(core::mem::take(payload), &fingerprint.to_bytes());
-            outgoing.wait.has_trailing_fingerprint = true;
+        outgoing.wait.sends_fingerprint = self.0.takes_fingerprint(route.peer, max_len);
+    }
+}
+
+/// A value for each of some calls. Most actors have one open call at a time, which needs no search.
+pub(crate) struct ByCall<V> {
+    first: Option<(u64, V)>,
+    others: OrderedMap<u64, V>,
+}
+
+impl<V> ByCall<V> {
+    #[inline]
+    pub(crate) fn insert(&mut self, number: u64, value: V) {
+        match self.first {
+            None => self.first = Some((number, value)),
+            Some(_) => _ = self.others.insert(number, value),
+        }
+    }
+
+    #[inline]
+    fn remove(&mut self, number: u64) -> Option<V> {
+        match self.first.take_if(|(first, _)| *first == number) {
+            Some((_, value)) => Some(value),
+            None if self.others.is_empty() => None,
+            None => self.others.remove(&number),
         }
     }
 }
 
-/// A long payload usually has spare capacity, so it is not copied.
-fn append(payload: Bytes, trailer: &[u8]) -> Bytes {
-    const MIN_REUSED: usize = 1 << 10;
-    if payload.len() < MIN_REUSED {
-        return [&payload[..], trailer].concat().into();
+impl<V> Default for ByCall<V> {
+    fn default() -> Self {
+        Self { first: None, others: OrderedMap::new() }
     }
-    let buffer = payload.try_into_mut().map_err(|shared| [&shared[..], trailer].concat());
-    buffer.map_or_else(Bytes::from, |mut buffer: BytesMut| {
-        buffer.extend_from_slice(trailer);
-        buffer.freeze()
-    })
 }

@@ -550,8 +550,8 @@ impl<C> CallTable<C> {
 
         // Load shedding is off, so the message must not expire in the backlog.
         if matches!(self.queues, Queues::Off) {
-            let Wait { is_traced, has_trailing_fingerprint, .. } = outgoing.wait;
-            outgoing.wait = Wait { is_traced, has_trailing_fingerprint, ..Wait::EXEMPT };
+            let Wait { is_traced, fingerprint, sends_fingerprint, .. } = outgoing.wait;
+            outgoing.wait = Wait { is_traced, fingerprint, sends_fingerprint, ..Wait::EXEMPT };
         }
         self.backlog.push(now, route, outgoing);
         true

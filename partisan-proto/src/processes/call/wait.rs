@@ -22,10 +22,10 @@ pub(crate) struct Wait {
     pub(super) is_of_library: bool,
     /// Whether the payload that this node sends ends in a trace context.
     pub(super) is_traced: bool,
-    /// The fingerprint of the request. In a message for a peer, that of its payload until it is appended.
+    /// The fingerprint of the request. In a message for a peer, that of its payload.
     pub(super) fingerprint: Option<Fingerprint>,
-    /// Whether the payload that this node sends ends in a fingerprint.
-    pub(super) has_trailing_fingerprint: bool,
+    /// Whether the peer gets that fingerprint.
+    pub(super) sends_fingerprint: bool,
     /// Whether a shutdown must not report the call as unbegun: it belongs to a stream or to a library
     /// service, which have their own recovery, or a wrapper has seen it.
     pub(super) keeps_error: bool,
@@ -74,7 +74,7 @@ impl Wait {
             is_of_library,
             is_traced,
             fingerprint: None,
-            has_trailing_fingerprint: false,
+            sends_fingerprint: false,
             keeps_error: false,
             can_spread: false,
             chunk_sender: None,

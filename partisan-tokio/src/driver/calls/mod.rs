@@ -50,7 +50,7 @@ impl Driver {
         frame: CallFrame<'_>,
     ) -> Option<Frame> {
         // The event loop dispatches the requests for reserved functions.
-        if let CallFrame::Request(header, _) = &frame
+        if let CallFrame::Request(header, ..) = &frame
             && matches!(&header.to, ServerAt::Function(name) if name.is_reserved())
         {
             return Some(frame.into());
@@ -279,10 +279,10 @@ impl SharedCallers for Driver {
 /// Dispatches a call frame to the core's handler for it.
 fn on_frame(adapter: CallAdapter<'_>, route: CallRoute, frame: CallFrame<'_>) {
     match frame {
-        CallFrame::Request(header, payload) => {
+        CallFrame::Request(header, _, payload) => {
             Calls(adapter).on_request(route, header, payload.into_owned());
         }
-        CallFrame::Reply(header, payload) => {
+        CallFrame::Reply(header, _, payload) => {
             Calls(adapter.of(header.call())).on_reply(route, header, payload.into_owned());
         }
         CallFrame::Other(Frame::Signal(message)) => {

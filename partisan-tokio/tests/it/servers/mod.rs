@@ -345,10 +345,12 @@ async fn a_wrong_type_is_a_typed_error_on_either_side() {
     let there = b.server::<Bank>(here.process().unwrap());
     assert!(there.call(&Ask::Sum).await.unwrap() > 100);
 
-    // An empty string decodes as the first variant, `Ask::Sum`. The reply is a number that does not
-    // decode as a string.
-    here.replace_state(&300_u64).await.unwrap();
-    let answer = other.call(&String::new()).await;
+    // An empty string has the bytes of the first variant, `Ask::Sum`.
+    assert_eq!(other.call(&String::new()).await, Err(failed(Failure::NotUnderstood)));
+
+    let misreading =
+        b.server::<partisan_tokio::behaviour::Messages<Ask, String>>(here.process().unwrap());
+    let answer = misreading.call(&Ask::Sum).await;
     assert!(matches!(answer, Err(RequestError::Decode(_))), "{answer:?}");
 }
 

@@ -36,7 +36,7 @@ fn newcomer_tags(overlay: Overlay) -> Vec<Tag> {
 }
 
 async fn newcomer(overlay: Overlay, peer: &Node, driver: DriverConfig) -> Outcome<Node> {
-    let config = Config::clone(&peer.config());
+    let config = Config::clone(peer.config());
     let mut settings = Settings::new(NodeName::new("new@127.0.0.1")?).config(config);
     settings.tags = newcomer_tags(overlay);
     Ok(Node::start(settings.driver(driver)).await?)

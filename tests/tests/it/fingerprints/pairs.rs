@@ -65,7 +65,7 @@ types! {
     enum Inverted { High, Low }
     enum Shapes { Point, Circle(f32), Line(u32, u32), Box { width: u32, height: u32 } }
     enum TurnedBox { Point, Circle(f32), Line(u32, u32), Box { height: u32, width: u32 } }
-    enum Tree { Leaf(u32), Node(Vec<Tree>) }
+    enum Tree { Leaf(u32), Node(Vec<Self>) }
 
     struct AsText { #[serde(serialize_with = "to_text", deserialize_with = "from_text")] port: u16 }
     struct Text { port: String }
@@ -140,7 +140,7 @@ fn wider_numbers_are_accepted() {
 
 #[test]
 fn references_and_containers_of_one_layout_are_accepted() {
-    reads(&&5_u32, 5_u32);
+    reads((&5_u32, &&6_u32), (5_u32, 6_u32));
     reads(Box::new(5_u32), Arc::new(5_u32));
     reads(Rc::new(TRANSFER), Box::new(TRANSFER));
     reads("text", String::from("text"));

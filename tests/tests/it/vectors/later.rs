@@ -23,7 +23,7 @@ fn request(timeout: Option<Duration>) -> Frame {
     Frame::Request { header: header.with_timeout(timeout).into(), payload: b"ask"[..].into() }
 }
 
-/// The payload of a value, followed by its fingerprint.
+/// The fingerprint of a value, followed by its payload.
 fn with_fingerprint() -> bytes::Bytes {
     #[derive(serde::Serialize)]
     enum Order {
@@ -31,7 +31,7 @@ fn with_fingerprint() -> bytes::Bytes {
     }
     let encoded = partisan_proto::types::Encoded::write(&Order::Buy { item: "pen", count: 2 });
     let encoded = encoded.unwrap();
-    [&encoded.bytes[..], &encoded.fingerprint.unwrap().to_bytes()].concat().into()
+    [&encoded.fingerprint.unwrap().to_bytes()[..], &encoded.bytes].concat().into()
 }
 
 fn typed_request() -> Frame {
