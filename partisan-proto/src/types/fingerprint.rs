@@ -374,7 +374,8 @@ const fn fold(hash: u32) -> u16 {
 ///
 /// Nothing is checked in a call that:
 ///
-/// - a wrapping actor has inspected, or the predicate of a selective receive decodes
+/// - reaches its server through a wrapping actor
+/// - `GenServer::handle_other_call` or the predicate of a selective receive decodes
 /// - a keyed router passes to another one, or gets as a `KeyedCall`
 /// - an `Endpoint` passes on as bytes, to a function or an attached process
 /// - `TestServer::call` or `World::ask` makes

@@ -282,6 +282,25 @@ impl ReplyHeader {
 }
 
 impl Frame {
+    /// A copy of a request or a reply without its fingerprint. `None` if it has none. For simulators.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_fingerprint(&self) -> Option<Self> {
+        match self {
+            Self::Request { header, payload } if header.has_fingerprint() => {
+                let (mut header, mut payload) = (header.clone(), payload.clone());
+                header.take_fingerprint(&mut payload);
+                Some(Self::Request { header, payload })
+            }
+            Self::Reply { header, payload } if header.call() != header.request => {
+                let (mut header, mut payload) = (header.clone(), payload.clone());
+                header.take_fingerprint(&mut payload);
+                Some(Self::Reply { header, payload })
+            }
+            _ => None,
+        }
+    }
+
     /// Whether this is the last frame of calls on a lane of a node that shuts down. It has the form of a
     /// reply, but belongs to no call.
     #[doc(hidden)]

@@ -198,7 +198,8 @@ fn kind_of(frame: &Frame) -> Kind {
 }
 
 fn show(frame: &Frame) -> String {
-    match frame {
+    let plain = frame.without_fingerprint();
+    match plain.as_ref().unwrap_or(frame) {
         Frame::App { payload, .. } => format!("App({} bytes)", payload.len()),
         Frame::Relayed { header, payload } => format!(
             "Relayed({:?} #{} to {:?}, ttl {}, {} bytes)",
@@ -222,11 +223,7 @@ fn show(frame: &Frame) -> String {
             header.take_timeout();
             format!("Request({header:?}, {} bytes)", payload.len())
         }
-        Frame::Reply { header, payload } => {
-            let mut header = header.clone();
-            header.request = header.call();
-            format!("Reply({header:?}, {} bytes)", payload.len())
-        }
+        Frame::Reply { header, payload } => format!("Reply({header:?}, {} bytes)", payload.len()),
         Frame::Hello(hello) => format!(
             "Hello({} incarnation {} for {:?} channel {} lane {} epoch {})",
             hello.name, hello.incarnation, hello.expected, hello.channel, hello.lane, hello.epoch.0

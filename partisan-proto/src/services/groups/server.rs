@@ -142,7 +142,6 @@ impl GroupServer {
             }
             GroupCall::Register(name, process) => self.register(cx, Place::Name(name), process),
             GroupCall::Unregister(name, process) => {
-                self.cancel_registration(cx, &name, process);
                 self.leave(cx, Place::Name(name), process);
                 GroupReply::Done
             }
@@ -587,6 +586,9 @@ impl GenServer for GroupServer {
             return CallResult::later();
         }
 
+        if let GroupCall::Unregister(name, process) = &call {
+            self.cancel_registration(cx, name, *process);
+        }
         if self.must_await_names(&call) {
             if self.waiting_names.len() >= MAX_WAITING {
                 return CallResult::reply(GroupReply::Full);

@@ -328,7 +328,7 @@ fn keyed_calls_are_checked_through_the_router_and_directly() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = LocalCluster::builder(4).driver(simulation.driver()).start().await?;
         cluster.join_all(TIMEOUT).await?;
-        let voters = LeaseOptions::new(std::slice::from_ref(cluster.node(0).name()));
+        let voters = LeaseOptions::new(&[cluster.node(0).name()]);
         let options = KeyedOptions::new("doublers")?;
         let leases = cluster.node(0).leases(voters.clone()).await?;
         let _host = Keyed::start(&leases, options.clone(), |_| ServerProcess::new(Doubler)).await?;

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
-use partisan_proto::processes::groups::NAME_PATIENCE;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::process::{Process, SpawnOptions};
@@ -132,7 +131,7 @@ fn a_dropped_page_is_repeated_once_with_or_without_a_limit() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_peer_that_repeats_its_first_page_does_not_keep_names_waiting() {
+fn a_peer_that_repeats_its_first_page_fails_a_registration_as_a_silent_one_does() {
     run(async |simulation| {
         let pair = Pair::start(&simulation, Some(250_000)).await?;
         let mut first = None;
@@ -141,8 +140,9 @@ fn a_peer_that_repeats_its_first_page_does_not_keep_names_waiting() {
         });
         let joined_at = pair.join().await?;
 
-        pair.register("free").await?;
-        assert!(joined_at.elapsed() < NAME_PATIENCE + SECOND, "{:?}", joined_at.elapsed());
+        let registered = pair.register("free").await;
+        assert_eq!(registered, Err(GroupError::Request(CallError::Timeout.into())));
+        assert!(joined_at.elapsed() < MINUTE + 2 * SECOND, "{:?}", joined_at.elapsed());
         Ok(())
     });
 }

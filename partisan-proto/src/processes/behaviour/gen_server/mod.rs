@@ -95,7 +95,8 @@ pub trait GenServer: Protocol + fmt::Debug + Send + Sized {
 
     /// Handles a call that does not decode as [`Protocol::Call`], for a server that has a second
     /// protocol. Returns whether it has answered; by default the caller gets
-    /// [`Failure::NotUnderstood`](crate::types::Failure::NotUnderstood).
+    /// [`Failure::NotUnderstood`](crate::types::Failure::NotUnderstood). It also gets a call that was written as
+    /// another type, so begin the calls of a second protocol with a mark that no other call has.
     fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
         _ = (call, from, cx);
         false
