@@ -43,10 +43,10 @@ pub(crate) struct Fingerprints {
     /// That of the last reply, with the number of its call.
     answer: Option<(u64, Fingerprint)>,
     /// Those of the replies in the mailbox, unless they are `shared`.
-    pub(crate) queued: ByCall<Fingerprint>,
+    pub(crate) queued: OrderedMap<u64, Fingerprint>,
     pub(crate) shared: Option<Arc<dyn SharedAnswers>>,
     /// The types that the open calls of a `Pending` expect.
-    checks: ByCall<ReplyCheck>,
+    checks: OrderedMap<u64, ReplyCheck>,
     /// Those of the effects, in their order.
     planned: VecDeque<(Planned, Fingerprint)>,
     /// Those of the effects that later ones have overtaken.
@@ -128,11 +128,11 @@ impl Fingerprints {
     /// Handles the outcome of a call before its actor does. A reply that its `Pending` would read as
     /// another type is replaced, because `Pending::answer` sees only the signal.
     pub(crate) fn on_answer(&mut self, number: u64, result: &mut Result<Bytes, CallError>) {
-        let check = self.checks.remove(number);
+        let check = self.checks.remove(&number);
         let Ok(reply) = result else { return };
         let fingerprint = match &self.shared {
             Some(shared) => shared.take_fingerprint(number),
-            None => self.queued.remove(number),
+            None => self.queued.remove(&number),
         };
         self.answer = fingerprint.map(|it| (number, it));
         if check.zip(fingerprint).is_some_and(|(is_mismatch, it)| is_mismatch(it, reply)) {
@@ -147,8 +147,8 @@ impl Fingerprints {
 
     /// Forgets a call whose outcome the actor will not get.
     pub(crate) fn forget(&mut self, number: u64) {
-        self.checks.remove(number);
-        self.queued.remove(number);
+        self.checks.remove(&number);
+        self.queued.remove(&number);
     }
 }
 
@@ -168,36 +168,5 @@ impl<D: CallDriver> Calls<D> {
         // A fingerprint never makes a call fail, so it must fit beside the longest header.
         let max_len = 1 + 2 + MAX_REQUEST_HEADER + payload.len() + Fingerprint::LENGTH;
         outgoing.wait.sends_fingerprint = self.0.takes_fingerprint(route.peer, max_len);
-    }
-}
-
-/// A value for each of some calls. Most actors have one open call at a time, which needs no search.
-pub(crate) struct ByCall<V> {
-    first: Option<(u64, V)>,
-    others: OrderedMap<u64, V>,
-}
-
-impl<V> ByCall<V> {
-    #[inline]
-    pub(crate) fn insert(&mut self, number: u64, value: V) {
-        match self.first {
-            None => self.first = Some((number, value)),
-            Some(_) => _ = self.others.insert(number, value),
-        }
-    }
-
-    #[inline]
-    fn remove(&mut self, number: u64) -> Option<V> {
-        match self.first.take_if(|(first, _)| *first == number) {
-            Some((_, value)) => Some(value),
-            None if self.others.is_empty() => None,
-            None => self.others.remove(&number),
-        }
-    }
-}
-
-impl<V> Default for ByCall<V> {
-    fn default() -> Self {
-        Self { first: None, others: OrderedMap::new() }
     }
 }
