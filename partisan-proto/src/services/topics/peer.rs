@@ -9,7 +9,8 @@
 //!
 //! A batch that has timed out may still be queued on a slow link, so only its first few changes are
 //! retransmitted. A peer that has the batch ignores them, and confirms the batch. One
-//! that lacks it confirms just those changes, and then gets the rest.
+//! that lacks it confirms just those changes, and then gets the rest. A large batch begins in
+//! the same way if a relay might flood it, because the answer shows the relays a path for the rest.
 //!
 //! A corrupt message can make the two servers disagree. The one that notices resets the link.
 
@@ -62,6 +63,15 @@ pub(super) struct Peer {
     pub(super) is_corrupt: bool,
     pub(super) progress: Progress,
     pub(super) round_state: RoundState,
+}
+
+/// Whether a message to the peer takes a single path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Path {
+    /// The peer is a neighbor, or the message answers one of the peer's.
+    Known,
+    /// A relay may have to flood it.
+    Unknown,
 }
 
 /// What the server must do after a sync from the peer.
@@ -277,6 +287,7 @@ impl Peer {
         now: Instant,
         rtt: Rtt,
         interests: &Interests,
+        path: Path,
     ) -> Option<(Batch, Policies)> {
         let backoff =
             self.retransmission.map_or(MIN_BACKOFF, |(_, backoff)| (backoff * 2).min(MAX_BACKOFF));
@@ -285,13 +296,15 @@ impl Peer {
         self.is_silent |= backoff > MIN_BACKOFF * 2;
         self.note_if_behind(now, interests);
         let confirmed = self.confirmed.unwrap_or(0);
-        self.is_linked().then(|| self.next_changes(interests).after(confirmed))?
+        self.is_linked().then(|| self.next_changes(interests, path).after(confirmed))?
     }
 
-    /// The changes to send to the peer now: a whole batch, unless earlier ones may be queued.
-    pub(super) fn next_changes(&mut self, interests: &Interests) -> Changes {
+    /// The changes to send to the peer now: a whole batch, unless earlier ones may be queued, or
+    /// it is large and may be flooded.
+    pub(super) fn next_changes(&mut self, interests: &Interests, path: Path) -> Changes {
         let confirmed = self.confirmed.unwrap_or(0);
-        let changes = match self.awaits_changes() {
+        let needs_path = path == Path::Unknown && interests.is_large(confirmed, interests.version);
+        let changes = match self.awaits_changes() || needs_path {
             true => interests.first_changes(confirmed),
             false => interests.changes(confirmed),
         };

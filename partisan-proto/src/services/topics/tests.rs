@@ -17,7 +17,7 @@ use super::interests::Interests;
 use super::messages::{
     Batch, Details, FIRST_EPOCH, FeedPath, ForwarderMessage, Link, Run, ServerMessage, Stamp,
 };
-use super::peer::Peer;
+use super::peer::{Path, Peer};
 use super::progress::{Obstacle, Progress};
 use super::reorder::MAX_REORDER_BYTES;
 use super::subscriptions::Subscriptions;
@@ -596,8 +596,10 @@ impl SlowLink {
 
     /// Returns the versions of the changes in the next batch.
     fn send(&mut self) -> Range<u64> {
-        let (batch, _) =
-            self.peer.next_batch(Instant::ZERO, Rtt::default(), &self.interests).unwrap();
+        let (batch, _) = self
+            .peer
+            .next_batch(Instant::ZERO, Rtt::default(), &self.interests, Path::Known)
+            .unwrap();
         batch.after..batch.last
     }
 
@@ -889,7 +891,7 @@ fn a_message_is_retransmitted_and_two_without_a_reply_mark_a_server_as_silent() 
         let now = Instant::ZERO + Duration::from_millis(millis);
         if peer.is_due(now, &interests) {
             assert_eq!(
-                peer.next_batch(now, Rtt::default(), &interests),
+                peer.next_batch(now, Rtt::default(), &interests, Path::Known),
                 None,
                 "it does not know the link"
             );

@@ -15,7 +15,7 @@ use crate::services::groups::NEWS_HANDLER;
 use crate::services::topics::aggregation::Arrival;
 use crate::services::topics::interests::Changes;
 use crate::services::topics::messages::{Details, Link, ServerMessage};
-use crate::services::topics::peer::Peer;
+use crate::services::topics::peer::{Path, Peer};
 use crate::services::topics::rounds::{
     Answer, HOLD_TIMEOUT, LargeRound, LinkDigest, MIN_ROUND_SIZE, Offer, Receipt, Report, Round,
 };
@@ -329,7 +329,7 @@ impl TopicServer {
     fn answer(&mut self, cx: &ActorContext<'_>, to: ProcessId, round: u64) -> Option<Answer> {
         let peer = self.peers.get_mut(&to)?;
         let offer = peer.confirmed.is_none().then(|| {
-            let changes = peer.next_changes(&self.subscriptions.interests);
+            let changes = peer.next_changes(&self.subscriptions.interests, Path::Known);
             if let Some((_, version)) = &mut peer.round_state.offered {
                 *version = changes.last.min(*version);
             } else {
@@ -575,14 +575,19 @@ mod tests {
             self.bench.step(|cx| self.server.sync_all(cx));
         }
 
-        /// The first peer answers a round, and has the interests up to `known`.
-        fn answer(&mut self, round: u64, known: u64) {
+        /// The link of the first peer, if it has the interests up to `known`.
+        fn link(&self, known: u64) -> Link {
             let from = PEERS[0];
             let (peer_epoch, epoch) = self.server.peers[&from].epochs();
-            let link = Link { from, epoch, peer_epoch, known: Some(known), has_published: false };
+            Link { from, epoch, peer_epoch, known: Some(known), has_published: false }
+        }
+
+        /// The first peer answers a round.
+        fn answer(&mut self, round: u64, known: u64) {
+            let link = self.link(known);
             let answers = [Answer { link, digest: 0, offer: None }].into();
             let report = Report { to: Bench::ME, round, answers };
-            self.bench.step(|cx| self.server.on_report(cx, from.node, 0, report));
+            self.bench.step(|cx| self.server.on_report(cx, link.from.node, 0, report));
         }
 
         /// Takes what was sent: how it spreads, or `None` for a sync, and its last version.
@@ -623,6 +628,30 @@ mod tests {
         server.discovery.on_answer(&Signal::Answer { number, result });
         bench.step(|cx| server.sync_all(cx));
         assert_eq!(scene.sent(), [(None, FIRST)]);
+    }
+
+    #[test]
+    fn a_large_sync_by_relay_begins_with_a_few_changes_and_answers_with_the_rest() {
+        let mut scene = Scene::new();
+        scene.server.peers.retain(|server, _| *server == PEERS[0]);
+        scene.subscribe(50);
+        assert_eq!(scene.sent(), [(None, FIRST)]);
+
+        let link = scene.link(FIRST);
+        scene.bench.step(|cx| scene.server.on_sync(cx, &link, None, None));
+        assert_eq!(scene.sent(), [(None, 50)]);
+    }
+
+    #[test]
+    fn a_node_that_is_still_dialing_a_full_mesh_sends_no_round() {
+        let mut scene = Scene::new();
+        scene.server.is_joining = true;
+        scene.subscribe(1);
+        assert_eq!(scene.sent(), []);
+
+        scene.server.is_joining = false;
+        scene.subscribe(1);
+        assert_eq!(scene.sent(), [(TREE, 2)]);
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::services::topics::discovery::Discovery;
 use crate::services::topics::messages::{
     Batch, Details, ForwarderMessage, Link, Run, ServerMessage, Stamp,
 };
-use crate::services::topics::peer::Peer;
+use crate::services::topics::peer::{Path, Peer};
 use crate::services::topics::rounds::{LinkDigest, MIN_ROUND_SIZE, Receipt};
 use crate::services::topics::search::Search;
 use crate::types::ordered::OrderedMap;
@@ -225,6 +225,7 @@ impl TopicServer {
         let now = cx.now();
         let is_round_queued = self.poll_queued_round(now);
         let has_slow_links = self.rounds.has_slow_links(cx.rtt());
+        let is_dialing = self.is_joining && self.search.is_full_mesh();
         let interests = &self.subscriptions.interests;
         let mut pairwise = Vec::new();
         let mut indirect = Vec::new();
@@ -237,6 +238,11 @@ impl TopicServer {
             peer.progress.probe_if_due(now);
             if peer.progress.is_probing() {
                 self.dialing.redial(cx, *server, &mut peer.progress.dial);
+            }
+
+            // Its session is about to open. The answers to a round would take a detour, with all its interests.
+            if is_dialing && peer.can_use_round() && !self.discovery.is_direct(server.node) {
+                continue;
             }
 
             peer.note_if_behind(now, interests);
@@ -268,11 +274,16 @@ impl TopicServer {
 
     /// Sends the state of a link, with a batch if one is due.
     pub(super) fn sync(&mut self, cx: &mut ActorContext<'_>, server: ProcessId) {
+        let path = if self.discovery.is_direct(server.node) { Path::Known } else { Path::Unknown };
+        self.sync_on(cx, server, path);
+    }
+
+    fn sync_on(&mut self, cx: &mut ActorContext<'_>, server: ProcessId, path: Path) {
         let Some(peer) = self.peers.get_mut(&server) else { return };
         let interests = &self.subscriptions.interests;
         let is_due = peer.is_due(cx.now(), interests);
         let (batch, policies) =
-            is_due.then(|| peer.next_batch(cx.now(), cx.rtt(), interests)).flatten().unzip();
+            is_due.then(|| peer.next_batch(cx.now(), cx.rtt(), interests, path)).flatten().unzip();
 
         let link = peer.link(cx.me(), self.audiences.may_have_missed(server));
         let message = if peer.is_linked() {
@@ -302,7 +313,7 @@ impl TopicServer {
         let needs_answer = self.apply_sync(cx, link, batch, details);
         let is_due = |peer: &Peer| peer.is_due(cx.now(), &self.subscriptions.interests);
         if needs_answer || self.peers.get(&link.from).is_some_and(is_due) {
-            self.sync(cx, link.from);
+            self.sync_on(cx, link.from, Path::Known);
         }
     }
 
