@@ -55,18 +55,10 @@ impl Application {
     /// Waits until the node is ready, and then receives until it stops.
     pub(crate) async fn serve(&self) -> Outcome {
         let Self { node, probe, .. } = self;
-        let began = Instant::now();
         let mut inbox = node.inbox()?;
         let mut broadcasts = node.broadcasts("default", Overflow::Wait)?;
-        let mut news = self.news.subscribe().await?;
-        while node.ready().await.is_err() {
-            pass(SECOND / 10).await;
-            // A voter waits for one lease length, which would hide all other delays.
-            if probe.machine >= HOSTS {
-                let counts = &mut probe.tally().counts;
-                counts.longest_start = counts.longest_start.max(began.elapsed());
-            }
-        }
+        let (news, ()) = tokio::join!(biased; self.news.subscribe(), self.await_ready());
+        let mut news = news?;
 
         probe.tally().on_serving(probe.machine);
         loop {
@@ -83,6 +75,18 @@ impl Application {
                     _ => {}
                 },
                 else => return Ok(()),
+            }
+        }
+    }
+
+    async fn await_ready(&self) {
+        let began = Instant::now();
+        while self.node.ready().await.is_err() {
+            pass(SECOND / 10).await;
+            // A voter waits for one lease length, which would hide all other delays.
+            if self.probe.machine >= HOSTS {
+                let counts = &mut self.probe.tally().counts;
+                counts.longest_start = counts.longest_start.max(began.elapsed());
             }
         }
     }
