@@ -34,7 +34,9 @@ fn put_multi_byte(number: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(&(spread(number) | CONTINUATION_BITS).to_le_bytes());
         // Of the remaining eight bits, bit 63 doubles as the continuation bit for a tenth byte.
         out.push((number >> 56) as u8);
-        out.extend((number >> 63 == 1).then_some(1));
+        if number >> 63 == 1 {
+            out.push(1);
+        }
     }
 }
 

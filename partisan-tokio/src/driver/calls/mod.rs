@@ -181,7 +181,12 @@ impl Driver {
             ),
             None => {
                 let fingerprint = result.as_ref().ok().and_then(|reply| reply.fingerprint);
-                let adapter = CallAdapter::new(self).at(&reply_to).typed(fingerprint);
+                let mut adapter = CallAdapter::new(self).at(&reply_to).typed(fingerprint);
+                // A reply to a peer reads the routes twice.
+                let routes = (reply_to.node != self.me).then(|| self.published.load());
+                if let Some(routes) = &routes {
+                    adapter = adapter.with(routes);
+                }
                 Calls(adapter).reply(reply_to, result.map(|reply| reply.bytes));
             }
         }

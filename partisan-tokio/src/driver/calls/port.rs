@@ -251,8 +251,8 @@ impl CallDriver for CallAdapter<'_> {
         frame: CallFrame<'_>,
     ) -> Result<(), CommandError> {
         let closed = || CommandError::NoSuchConnection(route.connection);
-        let loaded = self.driver.published.load();
-        let published = self.routes.unwrap_or(&loaded);
+        let mut loaded = None;
+        let published = self.routes.unwrap_or_else(|| loaded.insert(self.driver.published.load()));
         let connection = published.connections.get(route.connection).ok_or_else(closed)?;
 
         let bytes = frame.payload_frame_len();
