@@ -178,7 +178,11 @@ impl EventLoop {
         }
 
         let text = self.driver.describe(notification);
+        let limit = &self.driver.counters.report_limit;
         match notification {
+            _ if !limit.lock().admit_notification(self.driver.clock(), notification) => {
+                tracing::debug!(target: CLUSTER, "{text}");
+            }
             Notification::DuplicateName { .. }
             | Notification::LeaseLost { .. }
             | Notification::LimitReached { .. } => {

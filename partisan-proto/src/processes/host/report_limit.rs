@@ -1,5 +1,6 @@
-//! Rate-limits the reports that any single call or message can trigger.
+//! Rate-limits the reports that any single call, message or process can trigger.
 
+use crate::interface::Notification;
 use crate::processes::report::Report;
 use crate::types::{Duration, Instant};
 
@@ -13,6 +14,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 #[doc(hidden)]
 pub struct ReportLimit {
     incompatible_calls: Window,
+    lost_leases: Window,
     nested_timeouts: Window,
     unencoded_replies: Window,
     unexpected_inputs: Window,
@@ -34,11 +36,22 @@ impl ReportLimit {
             Report::Unexpected { .. } => &mut self.unexpected_inputs,
             _ => return true,
         };
-        if now >= window.ends_at {
-            *window = Window { ends_at: now + WINDOW, remaining: MAX_REPORTS };
+        window.admit(now)
+    }
+
+    /// Whether to log a notification at its usual level. A lost quorum ends all leases of a node at once.
+    pub fn admit_notification(&mut self, now: Instant, notification: &Notification) -> bool {
+        !matches!(notification, Notification::LeaseLost { .. }) || self.lost_leases.admit(now)
+    }
+}
+
+impl Window {
+    fn admit(&mut self, now: Instant) -> bool {
+        if now >= self.ends_at {
+            *self = Self { ends_at: now + WINDOW, remaining: MAX_REPORTS };
         }
-        let is_admitted = window.remaining > 0;
-        window.remaining -= u8::from(is_admitted);
+        let is_admitted = self.remaining > 0;
+        self.remaining -= u8::from(is_admitted);
         is_admitted
     }
 }

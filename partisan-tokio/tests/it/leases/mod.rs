@@ -15,6 +15,8 @@ use partisan_tokio::settings::Config;
 use partisan_tokio::testing::{LocalCluster, SimulatedNetwork};
 use partisan_tokio::{ExitReason, Node, NodeName, ProcessId, ProcessName, SendOptions};
 
+use crate::support::log::Log;
+use crate::support::own_process::in_own_process;
 use crate::support::{
     DEADLINE, cluster_name, joined, notified, pass, simulated_driver, soon, tcp_config,
 };
@@ -174,6 +176,26 @@ async fn bulk_traffic_neither_blocks_renewals_nor_delays_killing_a_partitioned_h
     let lost = Notification::LeaseLost { name, holder, reason };
     notified(&mut events, |notification| *notification == lost).await;
     assert_eq!(node.counters().named()["leases_lost"], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_quorum_counts_all_holders_and_logs_ten() {
+    in_own_process(async || {
+        let log = Log::install();
+        let voters = Voters::start(1, 3).await;
+        let node = voters.cluster.node(0);
+        for number in 0..100 {
+            voters.leases[0].acquire(&format!("lease-{number}"), worker(node).await).await.unwrap();
+        }
+
+        voters.cluster.nodes()[1..]
+            .iter()
+            .for_each(|other| voters.network.cut(node.id(), other.id()));
+        pass(2 * LENGTH).await;
+        assert_eq!(node.counters().named()["leases_lost"], 100);
+        assert_eq!(log.complaints("it lost the lease").len(), 10);
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
