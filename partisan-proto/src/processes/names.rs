@@ -37,7 +37,11 @@ impl Namespace {
 
     /// Whether this is a library name, or the escaped form of one. The latter must be escaped
     /// again, so that it cannot collide with an escaped name.
-    fn needs_escape(self, name: &str) -> bool {
-        (self.is_reserved)(name.trim_start_matches(PREFIX))
+    fn needs_escape(self, mut name: &str) -> bool {
+        // `trim_start_matches` would set up a search, which takes a tenth of a message to a group.
+        while let Some(rest) = name.strip_prefix(PREFIX) {
+            name = rest;
+        }
+        (self.is_reserved)(name)
     }
 }

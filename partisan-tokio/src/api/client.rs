@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use partisan_proto::driver::services::RunningTimeout;
 use partisan_proto::processes::client::{Request, ServiceError};
+use partisan_proto::processes::groups::GroupServer;
 use partisan_proto::types::{CallError, Encoded, Failure, Target};
 use partisan_proto::{Duration, ProcessId};
 use tokio::task::{JoinSet, coop};
@@ -17,6 +18,15 @@ use crate::{Node, SendOptions};
 pub(super) struct WithdrawOnDrop<'a>(&'a Node, Option<(Target, Bytes)>);
 
 impl Node {
+    /// Reads the state of the group server, if it runs and is up to date.
+    #[inline]
+    pub(super) fn read_groups<T>(&self, read: impl FnOnce(&GroupServer) -> Option<T>) -> Option<T> {
+        let has_peer = || self.driver.published.load().routes.peers().next().is_some();
+        let server = self.driver.services.groups.get()?;
+        let server = server.read();
+        if server.is_behind_node(has_peer) { None } else { read(&server) }
+    }
+
     /// Sends a request to a built-in service. The outer error comes from the tokio driver, and the
     /// inner one from the core.
     pub(super) async fn ask<T>(
@@ -24,7 +34,6 @@ impl Node {
         mut request: Request<T>,
     ) -> Result<Result<T, ServiceError>, RequestError> {
         let is_down = |process| self.is_down(process);
-        let has_peer = || self.driver.published.load().routes.peers().next().is_some();
 
         // Yield to the servers, in case the caller loops on requests that complete without waiting.
         coop::consume_budget().await;
@@ -39,10 +48,7 @@ impl Node {
             request.take_turn_in(&mut server.write());
         }
         if request.is_about_groups()
-            && let Some(server) = self.driver.services.groups.get()
-            && let server = server.read()
-            && !server.is_behind_node(has_peer)
-            && let Some(outcome) = request.read_from(&server, (self.id, &is_down))
+            && let Some(outcome) = self.read_groups(|it| request.read_from(it, (self.id, &is_down)))
         {
             return Ok(outcome);
         }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{MemberReply, MemberRequest, Recipient, SendOutcome};
+use super::{GroupServer, MemberReply, MemberRequest, Recipient, SendOutcome};
 use crate::interface::Routes;
 use crate::types::{CommandError, Duration, NodeId, ProcessId, ProcessName};
 
@@ -54,6 +54,13 @@ impl Fanout {
     pub fn offer(group: &ProcessName, reply_to: ProcessId, payload: Bytes) -> Self {
         let offer = Some(SendOutcome::offer(group, reply_to, &payload));
         Self { offer, ..Self::send(group, payload) }
+    }
+
+    /// Reads the recipients from the state of the server, for a driver that keeps it behind a lock. Returns `None`
+    /// if they need a request.
+    #[must_use]
+    pub fn read_from(&self, server: &GroupServer) -> Option<Vec<Recipient>> {
+        server.read_recipients(&self.group, self.offer.is_some())
     }
 
     /// The request for the recipients.

@@ -15,7 +15,7 @@ use super::{
     TOPIC_GROUP,
 };
 use crate::types::ordered::OrderedMap;
-use crate::types::{NodeId, ProcessId, ProcessName};
+use crate::types::{Incarnation, NodeId, ProcessId, ProcessName, Serial};
 
 /// How many members each group has on each node, and its forwarders.
 #[derive(Debug, Default)]
@@ -32,10 +32,32 @@ pub(super) struct Sizes {
 #[derive(Debug)]
 struct GroupEntry {
     digest: GroupDigest,
-    /// The number of members on each node.
-    nodes: OrderedMap<NodeId, usize>,
+    nodes: OrderedMap<NodeId, Share>,
     /// `None` until a member is chosen. It is boxed because most groups are never called.
     turns: Option<Box<Turns>>,
+}
+
+/// The members of a group on one node.
+#[derive(Clone, Copy, Debug, Default)]
+struct Share {
+    count: usize,
+    /// The exclusive or of their births. With that of their serials, it names a single member without a search.
+    births: u64,
+    serials: u64,
+}
+
+impl Share {
+    fn only_member(self, node: NodeId) -> Option<ProcessId> {
+        let member =
+            ProcessId { node, birth: Incarnation(self.births), serial: Serial(self.serials) };
+        (self.count == 1).then_some(member)
+    }
+}
+
+impl GroupEntry {
+    fn count(&self) -> usize {
+        self.nodes.values().map(|share| share.count).sum()
+    }
 }
 
 impl Sizes {
@@ -61,9 +83,11 @@ impl Sizes {
         turns.iter_mut().for_each(|turns| turns.on_change(member, joined));
 
         let node = member.node;
-        let size = nodes.entry(node).or_default();
-        adjust(size);
-        if *size == 0 {
+        let Share { count, births, serials } = nodes.entry(node).or_default();
+        adjust(count);
+        *births ^= member.birth.0;
+        *serials ^= member.serial.0;
+        if *count == 0 {
             nodes.remove(&node);
         }
         if nodes.is_empty() {
@@ -90,7 +114,7 @@ impl Sizes {
     /// Each group with the numbers of its members and of their nodes.
     pub(super) fn all(&self) -> impl Iterator<Item = (&str, usize, usize)> {
         let groups = self.by_group.iter();
-        groups.map(|(name, it)| (name.as_str(), it.nodes.values().sum(), it.nodes.len()))
+        groups.map(|(name, it)| (name.as_str(), it.count(), it.nodes.len()))
     }
 
     /// The nodes on which a group has members.
@@ -104,7 +128,7 @@ impl Sizes {
     }
 
     pub(super) fn count(&self, group: &ProcessName) -> usize {
-        self.by_group.get(group).map_or(0, |entry| entry.nodes.values().sum())
+        self.by_group.get(group).map_or(0, GroupEntry::count)
     }
 }
 
@@ -186,6 +210,19 @@ impl GroupServer {
         groups
     }
 
+    /// The recipients of a message for an application's group, if none of them needs a wait or is skipped.
+    pub(super) fn read_recipients(
+        &self,
+        group: &ProcessName,
+        is_offer: bool,
+    ) -> Option<Vec<Recipient>> {
+        if self.is_fetching() {
+            return None;
+        }
+        let recipients = self.recipients(&GROUP_NAMES.to_wire(group), is_offer);
+        recipients.iter().all(|it| !self.is_suspected(it.process.node)).then_some(recipients)
+    }
+
     /// The recipients on the nodes that are not suspected of having died, and the nodes that were
     /// skipped.
     pub(super) fn reachable(&self, group: &ProcessName, is_offer: bool) -> MemberReply {
@@ -209,17 +246,17 @@ impl GroupServer {
         let Some(GroupEntry { digest, nodes, .. }) = self.sizes.by_group.get(group) else {
             return Vec::new();
         };
-        let place = Place::Group(group.clone());
         let mut recipients = Vec::with_capacity(nodes.len());
-        for (&node, &members) in nodes {
-            match fan_out_process(*digest, node) {
-                Some(process) => {
-                    recipients.push(Recipient { process, members, is_member: false });
-                }
-                None => {
-                    let each = |process| Recipient { process, members: 1, is_member: true };
-                    recipients.extend(self.records.on_node(&place, node).take(members).map(each));
-                }
+        let alone = |process| Recipient { process, members: 1, is_member: true };
+        for (&node, share) in nodes {
+            let members = share.count;
+            if let Some(process) = fan_out_process(*digest, node) {
+                recipients.push(Recipient { process, members, is_member: false });
+            } else if let Some(member) = share.only_member(node) {
+                recipients.push(alone(member));
+            } else {
+                let place = Place::Group(group.clone());
+                recipients.extend(self.records.on_node(&place, node).take(members).map(alone));
             }
         }
         recipients

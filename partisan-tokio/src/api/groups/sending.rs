@@ -121,17 +121,16 @@ impl Group {
 
     async fn fan_out(&self, fanout: &mut Fanout, options: &SendOptions) -> Result<(), GroupError> {
         let node = self.pubsub.node()?;
-        if node.driver.first_join.must_wait()
-            && let Some(deadline) = options.timeout()
-            && Box::pin(timeout(deadline, node.driver.first_join.wait())).await.is_err()
-        {
-            return Err(RequestError::from(CallError::Timeout).into());
-        }
+        // Yield to the servers now and then, in case the caller sends in a loop that never waits.
+        node.budget.spend().await;
+        let has_joined = !node.driver.first_join.must_wait();
+        let recipients = match node.read_groups(|it| fanout.read_from(it)).filter(|_| has_joined) {
+            Some(recipients) => recipients,
+            None => Box::pin(self.ask_for_recipients(node, fanout, options.timeout())).await?,
+        };
 
         let mut waiting = Vec::new();
-        let reply = self.ask(fanout.request().into()).await?;
-
-        for recipient in fanout.on_reply(reply).ok_or_else(not_understood)? {
+        for recipient in recipients {
             let destination = Destination::of(&recipient.process.into());
             if node.could_overtake(&destination) {
                 Box::pin(node.in_order()).await;
@@ -160,6 +159,23 @@ impl Group {
             }
         }
         Ok(())
+    }
+
+    /// Waits for the first join until the deadline, and then for the server.
+    async fn ask_for_recipients(
+        &self,
+        node: &Node,
+        fanout: &mut Fanout,
+        deadline: Option<Duration>,
+    ) -> Result<Vec<Recipient>, GroupError> {
+        if node.driver.first_join.must_wait()
+            && let Some(deadline) = deadline
+            && timeout(deadline, node.driver.first_join.wait()).await.is_err()
+        {
+            return Err(RequestError::from(CallError::Timeout).into());
+        }
+        let reply = self.ask(fanout.request().into()).await?;
+        fanout.on_reply(reply).ok_or_else(not_understood)
     }
 
     /// Sends one copy under backpressure. Returns `None` if the recipient
