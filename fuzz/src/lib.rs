@@ -25,6 +25,7 @@ mod monitors;
 mod on_demand;
 mod order;
 mod overlay;
+mod patterns;
 mod processes;
 mod references;
 mod services;
@@ -49,6 +50,7 @@ pub use host::host;
 pub use messages::messages;
 pub use monitors::monitors;
 pub use order::order;
+pub use patterns::patterns;
 pub use references::references;
 pub use services::{partial_view, services};
 pub use stored_state::stored_state;
@@ -72,6 +74,7 @@ pub const TARGETS: &[Target] = &[
     ("references", references),
     ("messages", messages),
     ("fingerprints", fingerprints),
+    ("patterns", patterns),
     ("processes", processes),
     ("monitors", monitors),
     ("host", host),

@@ -191,7 +191,8 @@ pub mod services {
             },
             receiver_poll::RECHECK,
             topics::{
-                draft::{CopyWay, Draft, WaitingCopy},
+                draft::{CopyWay, Dispatch, Draft, WaitingCopy},
+                patterns::Patterns,
                 record::EventRun,
             },
         },

@@ -61,7 +61,7 @@
 //! | run a node without a service | [`Node`], [`Settings`]; details in [`settings`] |
 //! | run one server for each room, user or device | [`Keyed`], [`AsyncServer`](behaviour::AsyncServer) |
 //! | call a server by its methods | [`interface`](behaviour::interface) |
-//! | publish to subscribers anywhere | [`Topic`] |
+//! | publish to subscribers anywhere | [`Topic`], and [`Pattern`] for wildcards |
 //! | list all live nodes | [`Node::roster`] |
 //! | track presence | [`Group`] |
 //! | call any worker of a pool, with failover | [`Group::any`] |
@@ -150,7 +150,7 @@ pub use api::groups::{AnyMember, Group, GroupError, MemberChanges};
 pub use api::keyed::Keyed;
 pub use api::pubsub::PubSub;
 pub use api::sending::SendOptions;
-pub use api::topics::{Subscriber, Topic, TopicError};
+pub use api::topics::{Pattern, PatternSubscriber, Subscriber, Topic, TopicError};
 pub use api::{behaviour, process};
 pub use config::file::SettingsFile;
 pub use config::settings::Settings;
@@ -173,7 +173,7 @@ pub use partisan_proto;
 pub use partisan_proto::interface::Contact;
 pub use partisan_proto::processes::groups::MemberChange;
 pub use partisan_proto::processes::keyed::{Activation, KeyedError, KeyedOptions, StopCause};
-pub use partisan_proto::processes::topics::{TopicEvent, WhenFull};
+pub use partisan_proto::processes::topics::{TopicEvent, TopicMessage, WhenFull};
 pub use partisan_proto::self_describing;
 pub use partisan_proto::types::{
     CallError, ExitReason, NodeId, NodeName, ProcessId, ProcessName, SelfDescribing,

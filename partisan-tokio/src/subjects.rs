@@ -95,7 +95,10 @@ pub mod messaging {
     pub use partisan_proto::{
         interface::{ExchangeId, ExchangeInfo, ExchangeSelector},
         messaging::broadcast::BroadcastTree,
-        processes::{groups::ValueError, topics::TopicRefusal},
+        processes::{
+            groups::ValueError,
+            topics::{PatternError, TopicRefusal},
+        },
         types::HandlerId,
     };
 }

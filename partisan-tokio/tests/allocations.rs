@@ -103,6 +103,27 @@ async fn long_messages_and_publications_shrink_no_buffer() {
     assert_eq!(soon(subscriber.recv()).await, Some(TopicEvent::Message(page)));
 }
 
+#[tokio::test]
+async fn a_publisher_keeps_nothing_for_its_names() {
+    let (a, b) = pair().await;
+    a.topic::<u32>("start").await.unwrap();
+    let mut subscriber = b.pattern("+/seen").await.unwrap().subscribe().await.unwrap();
+    let mut publish = async |numbers| {
+        for number in numbers {
+            for name in [format!("{number}/unseen"), format!("{number}/seen")] {
+                a.topic::<u32>(&name).await.unwrap().publish(&number).await.unwrap();
+            }
+            assert!(matches!(soon(subscriber.recv()).await, Some(TopicEvent::Message(_))));
+        }
+    };
+
+    publish(0..500).await;
+    let before = BYTES.get();
+    publish(500..5_500).await;
+    let growth = BYTES.get() - before;
+    assert!(growth < 50_000, "10,000 names take {growth} bytes");
+}
+
 /// Returns the heap size of a node with small limits after `visits` distinct nodes have joined it.
 /// Each visitor broadcasts once, and then leaves, shuts down or crashes, in rotation.
 async fn heap_size_after(visits: usize) -> isize {

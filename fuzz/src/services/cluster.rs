@@ -151,7 +151,8 @@ impl Cluster {
     /// One of the processes of a node, apart from most shards.
     pub(super) fn process(&self, node: usize, pick: u8) -> ProcessId {
         let actors = self.network[node].host().actors();
-        let is_forwarder = |label: &str| label.starts_with("group ") || label.starts_with("topic ");
+        let is_forwarder =
+            |label: &str| ["group ", "topic ", "pattern "].iter().any(|it| label.starts_with(it));
         let picked =
             actors.enumerate().filter(|(at, (_, it))| *at < 6 || is_forwarder(&it.label()));
         let all: Vec<_> = picked.map(|(_, (id, _))| id).chain([self.users[node]]).collect();
@@ -197,6 +198,7 @@ impl Cluster {
         let user = self.users[node];
         let now = self.network.now();
         match what {
+            Use::Subscribe(224..) => _ = self.subscribe(node, TopicName::pattern("+").unwrap()),
             Use::Subscribe(pick) => _ = self.subscribe(node, topic(pick)),
             Use::Publish(pick) => self.publish(node, &topic(pick)),
             Use::Join(pick) => {
@@ -349,8 +351,10 @@ impl Cluster {
         tap.changed = tap.for_groups;
         drop(tap);
         self.users = (0..NODES).map(|node| self.new_process(node)).collect();
-        self.check_topic(&topic(0));
-        self.check_topic(&TopicName::new("new").unwrap());
+        for name in [topic(0), TopicName::new("new").unwrap()] {
+            self.check_topic(&name, &name);
+        }
+        self.check_topic(&TopicName::pattern("new/#").unwrap(), &TopicName::new("new/1").unwrap());
         self.check_group();
         self.check_name();
         for node in 0..NODES {
@@ -361,9 +365,9 @@ impl Cluster {
         }
     }
 
-    fn check_topic(&mut self, topic: &TopicName) {
+    fn check_topic(&mut self, subscribed: &TopicName, topic: &TopicName) {
         for node in 0..NODES {
-            assert_eq!(self.subscribe(node, topic.clone()), Some(TopicReply::Done), "{node}");
+            assert_eq!(self.subscribe(node, subscribed.clone()), Some(TopicReply::Done), "{node}");
         }
         for from in 0..NODES {
             // Publish twice, because a forwarder with a corrupted counter may lose the first.
@@ -374,7 +378,8 @@ impl Cluster {
             for node in 0..NODES {
                 let arrived = self.await_input(node, SECOND, |input| {
                     let Input::Message { payload, .. } = input else { return None };
-                    (TopicEvent::read_unnamed(&payload)? == TopicEvent::Message(from)).then_some(())
+                    let expected = (topic.as_str(), TopicEvent::Message(from));
+                    (TopicEvent::read(&payload)? == expected).then_some(())
                 });
                 assert!(arrived.is_some(), "{node} gets nothing of {from} in {topic}");
             }

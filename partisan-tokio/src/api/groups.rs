@@ -14,8 +14,8 @@ use futures_util::{Stream, StreamExt};
 use partisan_proto::processes::behaviour::{GenServer, ServerProcess, ServerRef};
 use partisan_proto::processes::client::{self, GlobalName, Request, ServiceError};
 use partisan_proto::processes::groups::{
-    GroupChange, GroupCounts, GroupServer, MAX_JOINED, MAX_VALUE_BYTES, MAX_WAITING, MemberChange,
-    ValueError,
+    GROUP_SERVER, GroupChange, GroupCounts, GroupServer, MAX_JOINED, MAX_VALUE_BYTES, MAX_WAITING,
+    MemberChange, ValueError,
 };
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CallError, Failure, NameError, Target, read_whole};
@@ -209,7 +209,7 @@ impl Node {
 
     /// Starts this node's group server, unless it is already running.
     pub(super) async fn start_groups(&self) -> Result<(), ServerStartError> {
-        if self.is_service_missing(GroupServer::on(self.id()).target()).await {
+        if self.is_service_missing(GROUP_SERVER).await {
             self.spawn_group_server().await?;
         }
         Ok(())
@@ -219,9 +219,9 @@ impl Node {
         Boxed::new(self.spawn_service(GroupServer::on(self.id()), &self.driver.services.groups))
     }
 
-    pub(super) async fn is_service_missing(&self, server: &Target) -> bool {
+    pub(super) async fn is_service_missing(&self, name: &str) -> bool {
         self.budget.spend().await;
-        self.driver.mailboxes.of_process(server).is_none()
+        !self.driver.mailboxes.has_process(name)
     }
 
     /// Starts a built-in server whose state is shared behind a lock. It is not an error if another

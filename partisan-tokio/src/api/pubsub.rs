@@ -93,7 +93,7 @@ impl PubSub {
     pub async fn topic<T>(&self, name: &str) -> Result<Topic<T>, TopicError> {
         match &self.0 {
             Backend::Node(node) => node.topic(name).await,
-            Backend::Fake(_) => Ok(Topic::new(self.clone(), &TopicName::new(name)?)),
+            Backend::Fake(_) => Ok(Topic::new(self.clone(), TopicName::new(name)?)),
         }
     }
 

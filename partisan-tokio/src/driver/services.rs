@@ -18,14 +18,14 @@ use partisan_proto::processes::overview::Overview;
 use partisan_proto::processes::topics::{TopicName, TopicServer};
 use partisan_proto::types::ReplyTo;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{Command, ExitReason, Instant, ProcessId, ProcessName};
+use partisan_proto::{ChannelId, Command, ExitReason, Instant, ProcessId, ProcessName};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::event_loop::LoopRequest;
 use crate::io::priority::PriorityTasks;
 use crate::types::sync::{Mutex, RwLock};
 
-type PublishLocks = Mutex<OrderedMap<TopicName, Weak<PublishLock>>>;
+type PublishLocks = Mutex<OrderedMap<Publishers, Weak<PublishLock>>>;
 type FollowerQueues = Mutex<OrderedMap<ProcessName, mpsc::UnboundedSender<NewFollower>>>;
 pub(crate) type MemberList = Arc<[ProcessId]>;
 /// A task that waits for its channel of a group's shared list.
@@ -57,14 +57,14 @@ impl Services {
         shared.upgrade().unwrap_or_else(|| Requests::of_service(sender))
     }
 
-    /// Returns the publish lock that all handles of a topic share.
-    pub(crate) fn publish_lock(&self, topic: &TopicName) -> Arc<PublishLock> {
+    /// Returns the lock that these publishers share.
+    pub(crate) fn publish_lock(&self, of: Publishers) -> Arc<PublishLock> {
         let mut publish_locks = self.publish_locks.lock();
-        publish_locks.get(topic).and_then(Weak::upgrade).unwrap_or_else(|| {
+        let shared = publish_locks.entry(of.clone()).or_default();
+        shared.upgrade().unwrap_or_else(|| {
             let all = Arc::clone(&self.publish_locks);
-            let draft = tokio::sync::Mutex::default();
-            let publish_lock = Arc::new(PublishLock { topic: topic.clone(), draft, all });
-            publish_locks.insert(topic.clone(), Arc::downgrade(&publish_lock));
+            let publish_lock = Arc::new(PublishLock { of, state: Default::default(), all });
+            *shared = Arc::downgrade(&publish_lock);
             publish_lock
         })
     }
@@ -153,19 +153,49 @@ impl<S: Default> Slot<S> {
     }
 }
 
-/// Serializes the publishers of one topic, so that messages are sent in the order of their stamps.
+/// The publishers that share a [`PublishLock`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Publishers {
+    /// Their topic, or a pattern that their topics match.
+    pub(crate) topic: TopicName,
+    /// Only a pattern has a lock for each channel, so that bulk data does not delay its other topics.
+    pub(crate) channel: Option<ChannelId>,
+}
+
+/// Serializes publishers, so that messages are sent in the order of their stamps. A publisher holds that of
+/// its topic, and meanwhile that of one pattern at a time.
 #[derive(Debug)]
 pub(crate) struct PublishLock {
-    pub(crate) topic: TopicName,
-    pub(crate) draft: tokio::sync::Mutex<Draft>,
+    pub(crate) of: Publishers,
+    state: tokio::sync::Mutex<PublishState>,
     all: Arc<PublishLocks>,
+}
+
+/// What the publishers of a topic keep for each other.
+#[derive(Debug, Default)]
+pub(crate) struct PublishState {
+    pub(crate) draft: Draft,
+    /// The locks of the draft's patterns, as of the last publication.
+    pub(crate) patterns: Vec<Arc<PublishLock>>,
+}
+
+impl PublishLock {
+    #[inline]
+    pub(crate) async fn lock(&self) -> tokio::sync::MutexGuard<'_, PublishState> {
+        // Try the lock first. Always awaiting it would yield to other tasks so often that
+        // connections would write only small batches.
+        match self.state.try_lock() {
+            Ok(state) => state,
+            Err(_) => self.state.lock().await,
+        }
+    }
 }
 
 impl Drop for PublishLock {
     fn drop(&mut self) {
         let mut all = self.all.lock();
-        if all.get(&self.topic).is_some_and(|publish_lock| publish_lock.strong_count() == 0) {
-            all.remove(&self.topic);
+        if all.get(&self.of).is_some_and(|publish_lock| publish_lock.strong_count() == 0) {
+            all.remove(&self.of);
         }
     }
 }

@@ -18,6 +18,7 @@ mod membership;
 mod messaging;
 mod on_demand;
 mod panics;
+mod patterns;
 mod processes;
 mod servers;
 mod service;

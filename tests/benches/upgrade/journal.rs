@@ -38,6 +38,10 @@ pub(crate) enum Record {
     Missed(Feature, u64),
     /// The subscriber of the topic was told that it may have lost items.
     Gap,
+    /// The subscriber of a pattern has got this publication.
+    Matched(Item),
+    /// A pattern was refused or ended, because the given node runs a release without patterns.
+    PatternRefused(usize),
     /// The monitor of the process that takes plain messages on the given node has fired.
     MonitorFired(usize),
     /// The members of the group have changed.

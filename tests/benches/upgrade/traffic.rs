@@ -21,10 +21,12 @@ use partisan_tokio::{
 use tokio::time::sleep;
 
 use crate::journal::{Feature, Item, Record, Status, Writer};
+#[cfg(test)]
+use crate::patterns::follow as follow_patterns;
 use crate::{Outcome, node};
 
 /// The interval between two items of one feature for one peer.
-const INTERVAL: Duration = Duration::from_millis(80);
+pub(crate) const INTERVAL: Duration = Duration::from_millis(80);
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Enough keys that each host gets one.
 const KEYS: u32 = 32;
@@ -92,9 +94,15 @@ pub(crate) async fn start(
             application.receive_broadcasts(broadcasts),
             application.receive_publications(subscriber),
             application.follow_members(&group),
+            follow_patterns(&application.node, &application.journal, nodes),
         )?;
         Ok(())
     })
+}
+
+#[cfg(not(test))]
+fn follow_patterns(_: &Node, _: &Writer, _: usize) -> impl Future<Output = Outcome> {
+    std::future::pending()
 }
 
 impl Application {
@@ -326,7 +334,7 @@ impl AsyncServer for Echo {
     }
 }
 
-fn id(node: usize) -> NodeId {
+pub(crate) fn id(node: usize) -> NodeId {
     NodeName::new(&node::name(node)).expect("a legal name").id()
 }
 

@@ -10,7 +10,8 @@
 //! | [`Group`] | join, leave, members and their values | [`changes`](Group::changes), [`messages`](Group::messages) |
 //! | [`AnyMember`] | call any one member of a group | |
 //! | [`GlobalName`] | register, look up | |
-//! | [`Topic`] | publish | [`events`](Topic::events) |
+//! | [`Topic`] | publish, ask for subscribers | [`events`](Topic::events) |
+//! | [`Pattern`] | | [`events`](Pattern::events) |
 //! | [`Leases`], [`Lease`] | hold, release, get a fencing token | |
 //! | [`Keyed`] | call the server of a key | |
 //!
@@ -49,7 +50,7 @@ pub use keyed::Keyed;
 pub use leases::{Lease, Leases};
 pub use request::Request;
 pub use source::Source;
-pub use topics::Topic;
+pub use topics::{Pattern, Topic};
 
 pub(crate) use downs::Downs;
 

@@ -6,11 +6,12 @@ use core::marker::PhantomData;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::request::{Call, done};
+use super::request::{Call, Reply, done};
 use super::source::Origin;
 use super::{Request, Source};
 use crate::services::topics::{
-    REQUEST_PATIENCE, TopicCall, TopicEvent, TopicName, TopicRefusal, WhenFull,
+    REQUEST_PATIENCE, TopicCall, TopicEvent, TopicMessage, TopicName, TopicRefusal, TopicReply,
+    WhenFull,
 };
 use crate::types::ChannelId;
 
@@ -22,11 +23,34 @@ pub struct Topic<T> {
     message: PhantomData<fn(T) -> T>,
 }
 
+/// A [pattern](crate::processes::topics#patterns) of topic names, such as `homes/+/kitchen/#`.
+#[derive(Clone, Debug)]
+#[doc(alias("wildcard", "topic filter"))]
+pub struct Pattern(TopicName);
+
+impl Pattern {
+    /// Parses a pattern.
+    ///
+    /// # Errors
+    /// [`TopicRefusal::BadPattern`].
+    pub fn new(text: &str) -> Result<Self, TopicRefusal> {
+        TopicName::pattern(text).map(Self)
+    }
+
+    /// The publications of all topics that match, and the losses among them. The process that listens
+    /// to them is a subscriber.
+    #[doc(alias = "subscribe")]
+    pub fn events(&self, when_full: WhenFull) -> Source<TopicEvent<TopicMessage>> {
+        let read = |payload: &[u8]| TopicMessage::read(payload).map(Ok);
+        Source { origin: Origin::Topic(self.0.clone(), when_full), read }
+    }
+}
+
 impl<T> Topic<T> {
     /// Names a topic by any text of at most 255 bytes.
     ///
     /// # Errors
-    /// [`TopicRefusal::NameTooLong`].
+    /// As [`TopicName::new`].
     pub fn new(name: &str) -> Result<Self, TopicRefusal> {
         Ok(Self { name: TopicName::new(name)?, channel: ChannelId::DEFAULT, message: PhantomData })
     }
@@ -48,6 +72,16 @@ impl<T> Topic<T> {
         let call = TopicCall::publish(&self.name, self.channel, message);
         let call = call.map(|call| Call::Topic(call, self.channel));
         Request::new(call.map_err(Into::into), REQUEST_PATIENCE, done)
+    }
+
+    /// Asks whether a publication [may have a subscriber](crate::processes::topics::TopicServer::has_subscribers),
+    /// so that you can skip the work for one that has none.
+    pub fn has_subscribers(&self) -> Request<bool> {
+        let call = Call::Topic(TopicCall::HasSubscribers(self.name.clone()), ChannelId::DEFAULT);
+        Request::new(Ok(call), REQUEST_PATIENCE, |_, reply| match reply {
+            Reply::Topic(TopicReply::HasSubscribers(has_subscribers)) => Some(Ok(has_subscribers)),
+            _ => None,
+        })
     }
 
     /// The publications, and the losses among them. The process that listens to them is a

@@ -20,8 +20,9 @@ use core::hash::Hasher;
 use bytes::Bytes;
 
 use super::messages::{Batch, FeedPath, ForwarderMessage, Policies, Run, Stamp};
+use super::patterns::Patterns;
 use super::table::Table;
-use super::{CopyWay, Draft, MAX_TOPICS, Publication, TopicName, WhenFull, record};
+use super::{CopyWay, Dispatch, Draft, MAX_TOPICS, Publication, TopicName, WhenFull, record};
 use crate::interface::{Lane, Send};
 use crate::processes::ActorContext;
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -42,17 +43,17 @@ pub(super) const SWEEP_STEP: usize = 1 << 10;
 pub(super) struct Audiences {
     /// Identifies this server in the stamps that it writes.
     pub(super) run: Run,
+    /// The topics and the patterns that have a forwarder.
     by_topic: Table<Audience>,
+    patterns: Patterns,
+    /// The number of insertions into `by_topic`, so that a publisher can remember that its topic is not there.
+    additions: u64,
     by_server: OrderedMap<ProcessId, ServerTopics>,
     history: History,
     /// The topics that may have unconfirmed publications, and wait for the next sweep.
     active: OrderedSet<TopicName>,
     /// The topics that the current sweep has not reached yet.
     unswept: OrderedSet<TopicName>,
-    /// The topics with a publication that the driver has numbered but not sent yet. A watermark
-    /// would overtake it and report it as lost. This small set saves a lookup among all topics
-    /// after each publication.
-    sending: OrderedSet<TopicName>,
     /// The identifier of the newest feed.
     feeds: u64,
     /// The number of publications of this node.
@@ -69,18 +70,24 @@ struct ServerTopics {
     may_have_missed: bool,
 }
 
-/// The topics that this node has published to, as a Bloom filter over their ordering keys. A false
-/// positive costs at most a needless gap.
+/// The topics that this node has published to, or would have if they had had a subscriber. It is a Bloom filter
+/// over their ordering keys. A false positive costs at most a needless gap.
 #[derive(Debug, Default)]
-struct History([u128; 32]);
+struct History {
+    bits: [u128; 32],
+    /// Whether there is any such topic. The filter cannot tell which patterns they match.
+    is_used: bool,
+}
 
 impl History {
     const fn insert(&mut self, key: u64) {
-        self.0[(key / 128 % 32) as usize] |= 1 << (key % 128);
+        self.bits[(key / 128 % 32) as usize] |= 1 << (key % 128);
+        self.is_used = true;
     }
 
-    const fn may_contain(&self, key: u64) -> bool {
-        self.0[(key / 128 % 32) as usize] & (1 << (key % 128)) != 0
+    fn may_contain(&self, topic: &TopicName, key: u64) -> bool {
+        let is_set = self.bits[(key / 128 % 32) as usize] & (1 << (key % 128)) != 0;
+        if topic.is_pattern() { self.is_used } else { is_set }
     }
 }
 
@@ -119,6 +126,9 @@ struct Feed {
     awaited: u64,
     /// The longest publication that the server has sent since all were confirmed, in bytes.
     longest: usize,
+    /// Whether the driver has numbered a publication that it has not sent yet. A watermark would
+    /// overtake it and report it as lost.
+    is_sending: bool,
 }
 
 impl Audiences {
@@ -127,7 +137,7 @@ impl Audiences {
     }
 
     pub(super) const fn has_published(&self) -> bool {
-        self.published > 0
+        self.history.is_used
     }
 
     /// Whether this node may have published to a topic of a server before it knew of the forwarder.
@@ -137,6 +147,24 @@ impl Audiences {
 
     pub(super) fn contains(&self, topic: &TopicName) -> bool {
         self.by_topic.get(topic).is_some()
+    }
+
+    /// Whether a topic has a forwarder, or matches a pattern that has one.
+    pub(super) fn has_receivers(&self, topic: &TopicName) -> bool {
+        self.contains(topic) || self.patterns.has_match(topic)
+    }
+
+    /// Records that a publication to this topic has been matched or left out. A subscription that this node
+    /// learns of too late for it then gets a gap.
+    pub(super) fn add_to_history(&mut self, topic: &TopicName) {
+        self.history.insert(ordering_key(topic));
+    }
+
+    /// The patterns that must get a publication which the server sends.
+    pub(super) fn match_patterns(&mut self, topic: &TopicName) -> Vec<TopicName> {
+        // The publication may still wait for its topic when a later pattern arrives.
+        self.history.is_used = true;
+        self.patterns.matching(topic)
     }
 
     /// Records the forwarder that a server has for a topic, or that it has none any more.
@@ -151,7 +179,11 @@ impl Audiences {
             topics.insert(topic.clone());
             let audience = self.by_topic.get_or_default(topic.clone());
             audience.key = ordering_key(&topic);
-            *may_have_missed |= self.history.may_contain(audience.key);
+            *may_have_missed |= self.history.may_contain(&topic, audience.key);
+            if audience.forwarders.is_empty() {
+                self.additions += 1;
+                self.patterns.insert(&topic);
+            }
             let receiver =
                 Receiver { server, forwarder, when_full: WhenFull::Miss, feeds: Vec::new() };
             *digest ^= receiver.digest(audience.key);
@@ -199,6 +231,7 @@ impl Audiences {
         let digest = index.map_or(0, |index| forwarders.remove(index).digest(*key));
         if forwarders.is_empty() {
             self.by_topic.remove(topic);
+            self.patterns.remove(topic);
             self.active.remove(topic);
             self.unswept.remove(topic);
         }
@@ -209,9 +242,8 @@ impl Audiences {
         self.by_topic.get(topic).map_or(&[], |audience| &audience.forwarders)
     }
 
-    /// Calls `each` with every forwarder of a topic and the index of its feed on this path,
-    /// creating missing feeds. `each` takes the feed's next stamp. Returns the lane for the
-    /// publication.
+    /// Calls `each` with every forwarder of a topic or a pattern, and the index of its feed on this path,
+    /// creating missing feeds. `each` takes the feed's next stamp. Returns the ordering key, if there is a forwarder.
     #[inline]
     fn stamp(
         &mut self,
@@ -219,11 +251,11 @@ impl Audiences {
         index: &mut usize,
         path: FeedPath,
         mut each: impl FnMut(&mut Receiver, usize, Lane),
-    ) -> Lane {
-        self.published += 1;
+    ) -> Option<u64> {
+        self.published += u64::from(!topic.is_pattern());
         let Some(audience) = self.by_topic.find(topic, index) else {
             self.history.insert(ordering_key(topic));
-            return Lane::default();
+            return None;
         };
         if !core::mem::replace(&mut audience.is_active, true) {
             self.active.insert(topic.clone());
@@ -242,40 +274,96 @@ impl Audiences {
             });
             each(receiver, feed_index, lane);
         }
-        lane
+        lane.key
     }
 
-    /// Numbers a publication that the driver sends.
+    /// Numbers a publication that the driver sends for its topic, and finds the patterns that match.
     #[inline]
     pub(super) fn begin(
         &mut self,
         topic: &TopicName,
         channel: ChannelId,
-        Draft { copies, index, .. }: &mut Draft,
-    ) -> Lane {
-        self.sending.insert(topic.clone());
+        draft: &mut Draft,
+    ) -> Dispatch {
+        let version = (self.run, self.patterns.version());
+        if core::mem::replace(&mut draft.matched_in, version) != version {
+            draft.patterns.clear();
+            self.patterns.for_each_match(topic, |it| draft.patterns.push((it.clone(), 0)));
+        }
+        draft.patterns_done = 0;
+        draft.copies.clear();
+
+        // Most names of a router have only patterns, and each would otherwise cost a search and a hash.
+        let additions = (self.run, self.additions);
+        if draft.cached_miss == Some(additions) {
+            self.published += 1;
+            return Dispatch { lane: Lane { channel, key: None }, index: 0 };
+        }
+        let dispatch = self.dispatch(topic, &mut draft.index, channel, &mut draft.copies);
+        draft.cached_miss = draft.copies.is_empty().then_some(additions);
+        dispatch
+    }
+
+    /// Numbers a publication that the driver sends for its next pattern.
+    #[inline]
+    pub(super) fn begin_pattern(
+        &mut self,
+        channel: ChannelId,
+        draft: &mut Draft,
+    ) -> Option<Dispatch> {
+        let (pattern, index) = draft.patterns.get_mut(draft.patterns_done)?;
+        draft.patterns_done += 1;
+        Some(self.dispatch(pattern, index, channel, &mut draft.copies))
+    }
+
+    #[inline]
+    fn dispatch(
+        &mut self,
+        topic: &TopicName,
+        index: &mut usize,
+        channel: ChannelId,
+        copies: &mut Vec<(ProcessId, Stamp)>,
+    ) -> Dispatch {
+        copies.clear();
         let path = FeedPath { channel, is_direct: true };
-        self.stamp(topic, index, path, |to, feed, _| {
-            copies.push((to.process(), to.feeds[feed].next_stamp()))
-        })
+        let key = self.stamp(topic, index, path, |to, feed, _| {
+            to.feeds[feed].is_sending = true;
+            copies.push((to.process(), to.feeds[feed].next_stamp()));
+        });
+        Dispatch { lane: Lane { channel, key }, index: *index }
     }
 
     /// Records that the driver has finished sending a publication, so watermarks may follow it.
     #[inline]
-    pub(super) fn end(&mut self, topic: &TopicName) {
-        self.sending.remove(topic);
+    pub(super) fn end(&mut self, topic: &TopicName, Dispatch { lane, mut index }: Dispatch) {
+        let Some(audience) = self.by_topic.find(topic, &mut index) else { return };
+        for receiver in &mut audience.forwarders {
+            for feed in &mut receiver.feeds {
+                feed.is_sending &= feed.next.path.channel != lane.channel;
+            }
+        }
     }
 
-    /// Sends a publication from the server. For each forwarder, `way_to` returns how to send the
-    /// copy, and whether its node can be dialed on demand. A direct copy for such a node waits
-    /// for its session.
+    /// Uses up a sequence number of each pattern that a publication has not reached, so that its subscribers
+    /// learn of the loss.
+    pub(super) fn skip_patterns(&mut self, channel: ChannelId, draft: &mut Draft) {
+        let path = FeedPath { channel, is_direct: true };
+        let done = core::mem::replace(&mut draft.patterns_done, draft.patterns.len());
+        for (pattern, index) in draft.patterns.iter_mut().skip(done) {
+            self.stamp(pattern, index, path, |to, feed, _| _ = to.feeds[feed].next_stamp());
+        }
+    }
+
+    /// Sends a publication from the server, to its topic or to a pattern. For each forwarder, `way_to`
+    /// returns how to send the copy, and whether its node can be dialed on demand. A direct copy for such
+    /// a node waits for its session.
     pub(super) fn publish(
         &mut self,
         cx: &mut ActorContext<'_>,
-        publication: &Publication,
+        topic: &TopicName,
+        Publication { channel, event, .. }: &Publication,
         mut way_to: impl FnMut(&Receiver, Stamp, Lane) -> (CopyWay, bool),
     ) {
-        let Publication { topic, channel, event } = publication;
         let path = FeedPath { channel: *channel, is_direct: false };
         self.stamp(topic, &mut 0, path, |to, feed_index, lane| {
             // A skipped copy uses up its number too, so that the subscribers learn of the loss.
@@ -352,7 +440,6 @@ impl Audiences {
             forwarders += audience.forwarders.len();
             audience.is_active = false;
 
-            let is_sending = self.sending.contains(&topic);
             for receiver in &mut audience.forwarders {
                 let server = receiver.server;
                 let forwarder = receiver.process();
@@ -361,9 +448,7 @@ impl Audiences {
                     audience.is_active = true;
                     let is_idle = core::mem::replace(&mut feed.at_sweep, number) == number;
                     let is_due = is_idle || feed.is_full();
-                    // A watermark must not overtake a copy that the driver has numbered but not
-                    // sent.
-                    if is_due && !(path.is_direct && is_sending) && is_reachable(server) {
+                    if is_due && !feed.is_sending && is_reachable(server) {
                         let lane = Lane { channel: path.channel, key: Some(audience.key) };
                         send_watermark(cx, forwarder, lane, feed.next);
                     }
@@ -413,7 +498,15 @@ impl Receiver {
 
 impl Feed {
     const fn new(next: Stamp) -> Self {
-        Self { next, confirmed: 0, at_sweep: 0, bytes: 0, awaited: 0, longest: 0 }
+        Self {
+            next,
+            confirmed: 0,
+            at_sweep: 0,
+            bytes: 0,
+            awaited: 0,
+            longest: 0,
+            is_sending: false,
+        }
     }
 
     /// Whether a second window has been sent while the first is still unconfirmed.
@@ -435,7 +528,7 @@ impl Feed {
 /// Hashes a topic's name into the key that keeps its publications on one lane, and so in order.
 fn ordering_key(topic: &TopicName) -> u64 {
     let mut hasher = StableHasher::default();
-    hasher.write(topic.as_str().as_bytes());
+    hasher.write(topic.as_wire().as_bytes());
     hasher.finish()
 }
 

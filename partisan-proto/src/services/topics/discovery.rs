@@ -105,6 +105,11 @@ impl Discovery {
         self.unidentified.is_empty()
     }
 
+    /// Whether a connected node may have a server that is not known.
+    pub(super) fn has_unidentified(&self) -> bool {
+        self.unidentified.values().any(|check| check.server.process().is_none())
+    }
+
     /// Whether requests wait for a node to say if it has a server.
     pub(super) fn is_awaited(&self, now: Instant, rtt: Rtt) -> bool {
         let mut unknown = self.unidentified.values().filter(|it| it.server.process().is_none());

@@ -6,12 +6,14 @@ use core::mem;
 use bytes::{Buf, Bytes};
 use serde::Serialize;
 
-use super::messages::Stamp;
+use super::messages::{Run, Stamp};
 use super::progress::POLL_INTERVAL;
 use super::{TopicName, TopicRefusal, record};
 use crate::interface::Lane;
 use crate::types::{CommandError, Duration, Instant, ProcessId, into_payload};
 
+/// The capacity, in bytes, with which a draft starts. Growing from nothing would take several allocations.
+const FIRST_CAPACITY: usize = 256;
 /// The capacity, in bytes, that a draft keeps for its next publication.
 const MAX_RETAINED_BYTES: usize = 4 << 10;
 
@@ -23,18 +25,40 @@ const UNSHARED_BYTES: usize = 16;
 /// [`TopicServer::begin_publication`](super::TopicServer::begin_publication).
 ///
 /// The message is serialized once, and the stamp of each copy precedes it. A draft keeps
-/// the memory of a short publication for the next one.
+/// the memory of a short publication for the next one, which must be to the same topic.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct Draft {
     /// Room for the head of a record, and then the event.
     bytes: Vec<u8>,
+    /// The event in two parts, once its copies share it.
+    shared: Option<(Bytes, Bytes)>,
+    /// The length of each copy.
+    copy_len: usize,
     /// The forwarders that get a copy, each with the sequence stamp of that copy.
     pub(super) copies: Vec<(ProcessId, Stamp)>,
     /// The forwarders whose copies must not be sent at once, because they could overtake others.
     /// They are sorted.
     pub(super) delayed: Vec<ProcessId>,
     /// The table index of the last publication's topic, which saves the next lookup.
+    pub(super) index: usize,
+    /// If the topic itself had no forwarder at the last lookup: the server, and how many topics it had added.
+    pub(super) cached_miss: Option<(Run, u64)>,
+    /// The patterns that match the topic, each with its table index.
+    pub(super) patterns: Vec<(TopicName, usize)>,
+    /// The server whose patterns these are, and the version of its trie.
+    pub(super) matched_in: (Run, u64),
+    /// How many of them the publication has been numbered for.
+    pub(super) patterns_done: usize,
+}
+
+/// The numbered copies of a [`Draft`] for its topic or for one pattern; for drivers.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct Dispatch {
+    /// The lane on which to send them.
+    pub lane: Lane,
+    /// The table index of that topic or pattern.
     pub(super) index: usize,
 }
 
@@ -48,38 +72,54 @@ impl Draft {
         topic: &TopicName,
         message: &(impl Serialize + ?Sized),
     ) -> Result<(), TopicRefusal> {
-        self.copies.clear();
-        self.delayed.clear();
+        if self.bytes.capacity() == 0 {
+            self.bytes = Vec::with_capacity(FIRST_CAPACITY);
+        }
         self.bytes.resize(record::HEAD, 0);
         self.bytes = topic.append(mem::take(&mut self.bytes), message)?;
+        self.shared = None;
+        self.copy_len = self.bytes.len();
         Ok(())
     }
 
-    /// Whether the publication goes to no node.
+    /// The next pattern that must get the publication, with its position among the matches.
+    #[inline]
+    #[must_use]
+    pub fn next_pattern(&self) -> Option<(usize, &TopicName)> {
+        self.patterns.get(self.patterns_done).map(|(pattern, _)| (self.patterns_done, pattern))
+    }
+
+    /// Frees the memory of a long publication.
+    #[inline]
+    pub fn release(&mut self) {
+        self.shared = None;
+        if self.bytes.capacity() > MAX_RETAINED_BYTES {
+            self.bytes = Vec::new();
+        }
+    }
+
+    /// Whether no copy is left to send.
     #[must_use]
     pub const fn is_for_nobody(&self) -> bool {
         self.copies.is_empty()
     }
 
     /// Calls `try_send` with each forwarder and its copy. Returns the copies for which it returned
-    /// `false`, and those that must wait. The driver may join copies for one forwarder into one
+    /// `false`, and those that must wait, each in two parts. The driver may join copies for one forwarder into one
     /// message, by appending each to the one before it.
     #[inline]
     pub fn send(
         &mut self,
         mut try_send: impl FnMut(ProcessId, &[u8]) -> bool,
-    ) -> Vec<(ProcessId, Bytes)> {
+    ) -> Vec<(ProcessId, [Bytes; 2])> {
         let mut unsent = Vec::new();
         for (forwarder, stamp) in self.copies.drain(..) {
             if let Some((head, event)) = self.bytes.split_first_chunk_mut() {
                 *head = record::head(stamp, event.len());
             }
             if self.delayed.binary_search(&forwarder).is_ok() || !try_send(forwarder, &self.bytes) {
-                unsent.push((forwarder, Bytes::copy_from_slice(&self.bytes)));
+                unsent.push((forwarder, [Bytes::copy_from_slice(&self.bytes), Bytes::new()]));
             }
-        }
-        if self.bytes.capacity() > MAX_RETAINED_BYTES {
-            self.bytes = Vec::new();
         }
         unsent
     }
@@ -88,7 +128,7 @@ impl Draft {
     #[doc(hidden)]
     #[must_use]
     pub const fn copy_len(&self) -> usize {
-        self.bytes.len()
+        self.copy_len
     }
 
     /// Like [`Draft::send`], but with the copies of [`Draft::take_shared`].
@@ -107,14 +147,16 @@ impl Draft {
     /// Takes the copies. Each has two parts, and all of them share the memory of the second one.
     #[doc(hidden)]
     pub fn take_shared(&mut self) -> impl Iterator<Item = (ProcessId, [Bytes; 2])> {
-        let mut event = into_payload(mem::take(&mut self.bytes));
-        event.advance(record::HEAD.min(event.len()));
-        let length = event.len();
-        let start = event.split_to(UNSHARED_BYTES.min(length));
+        let (start, rest) = &*self.shared.get_or_insert_with(|| {
+            let mut event = into_payload(mem::take(&mut self.bytes));
+            event.advance(record::HEAD.min(event.len()));
+            (event.split_to(UNSHARED_BYTES.min(event.len())), event)
+        });
+        let length = start.len() + rest.len();
 
         self.copies.drain(..).map(move |(forwarder, stamp)| {
-            let first = [&record::head(stamp, length)[..], &start].concat();
-            (forwarder, [first.into(), event.clone()])
+            let first = [&record::head(stamp, length)[..], start].concat();
+            (forwarder, [first.into(), rest.clone()])
         })
     }
 }

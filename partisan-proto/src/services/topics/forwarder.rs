@@ -390,7 +390,7 @@ impl Forwarder {
             self.resume(cx);
             if number != ROOM_NUMBER && self.retry.is_slow() {
                 // The wait is long, so the blocked subscribers may have unsubscribed meanwhile.
-                self.poll.ask(cx, self.server, self.topic.as_str(), &self.blocked);
+                self.poll.ask(cx, self.server, self.topic.as_wire(), &self.blocked);
             }
         } else if self.unreported.timer == Some(number) {
             let Unreported { missed, gaps, .. } = mem::take(&mut self.unreported);
@@ -472,7 +472,8 @@ impl Actor for Forwarder {
     }
 
     fn label(&self) -> Cow<'static, str> {
-        format!("topic {}", self.topic).into()
+        let kind = if self.topic.is_pattern() { "pattern" } else { "topic" };
+        format!("{kind} {}", self.topic).into()
     }
 
     fn describe(&self) -> Description {

@@ -83,7 +83,7 @@ impl Changes {
 
 /// Estimates the encoded size of one change to this topic.
 fn bytes_of(topic: &TopicName) -> usize {
-    topic.as_str().len() + 2 * size_of::<Serial>()
+    topic.as_wire().len() + 2 * size_of::<Serial>()
 }
 
 impl Interests {

@@ -21,7 +21,7 @@
 //! **Roles.** The *server* of each node manages subscriptions. For each topic with a local
 //! subscriber it spawns a *forwarder*, a process that fans publications out to the subscribers on
 //! its node. Publishers send directly to the forwarders. A publication is therefore a plain
-//! message, and a full forwarder applies backpressure to one topic only. The cost is one process
+//! message, and a full forwarder applies backpressure only to its own topic or [pattern](#patterns). The cost is one process
 //! per topic and node.
 //!
 //! Some public names call a forwarder a *courier*.
@@ -69,8 +69,9 @@
 //!
 //! # Guarantees and limits
 //!
-//! - A publication is sent once to each node that has a subscriber. Other nodes relay it only if
-//!   the two have no session and cannot open one [on demand](crate::config::OnDemandConfig), and
+//! - A publication is sent once to each node that has a subscriber, and once more for each of that node's
+//!   patterns that match. Other nodes relay it only if the two have no session and cannot open one
+//!   [on demand](crate::config::OnDemandConfig), and
 //!   only while the receiver's server responds.
 //! - The times below hold on a fast network, and grow with the measured round trip.
 //! - Delivery is at most once, and FIFO for one publisher, topic and channel.
@@ -187,6 +188,35 @@
 //! For a subscriber with `WhenFull::Wait`, `Topic::publish` evicts another session, and relays only
 //! if that fails. Evicting is slow if there are more such nodes than `max_sessions`.
 //!
+//! # Patterns
+//!
+//! A subscription to a [pattern](TopicName::pattern) gets the publications of every topic that matches it. The syntax
+//! is that of MQTT's topic filters, except that `$` is ordinary, and that the empty pattern matches the empty name:
+//!
+//! | Level | Matches |
+//! |---|---|
+//! | `+` | Any one level, even an empty one |
+//! | `#`, which must be last | The remaining levels, even none. So `a/#` matches `a`. |
+//! | Any other text between slashes | The same text |
+//!
+//! To the protocol, a pattern is a topic of its own, with a forwarder and feeds. A publisher matches the name against
+//! a trie of all patterns in the cluster, and publishes to the topic and then to each match. So a pattern has the
+//! guarantees of one topic, a node gets one copy for each of its patterns that match, and a name without a
+//! subscriber takes no memory. If a publisher is canceled in between, the remaining patterns get
+//! [`TopicEvent::Missed`] or [`TopicEvent::Gap`]. If its node shuts down in between, the publication fails, and
+//! the remaining patterns are not told of it.
+//!
+//! A publisher's node cannot tell whether its earlier publications match a new pattern. So if it has published at all,
+//! and confirms a subscription of that pattern's node late, that subscription gets a gap.
+//!
+//! A match does one binary search for each prefix of a pattern that fits the name. That is usually one or two for
+//! each level. Patterns that differ only in the places of their `+` can make it visit every level of every pattern,
+//! under the server's lock. A driver's handle keeps the matches of its publications until a pattern comes or
+//! goes. [`TopicServer::has_subscribers`] searches each time, and stops at the first match.
+//!
+//! A server of 0.1.12 confirms a pattern, but publishes nothing to it. So while a server has a link to one, it refuses
+//! patterns with [`TopicRefusal::OldNode`], and ends those that it has with [`TopicEvent::Refused`].
+//!
 //! # Batching
 //!
 //! Small messages that are queued together are batched, so counters and interposers see fewer
@@ -202,6 +232,8 @@
 //! | Limit | Error (`TopicRefusal`) |
 //! |---|---|
 //! | A topic name is any text of up to 255 bytes. | `NameTooLong` |
+//! | A name does not begin with U+FDD0 U+FFFF. | `ReservedName` |
+//! | A pattern has up to 249 bytes and 32 levels. It counts as one topic. | `BadPattern` |
 //! | A message has up to 1 MiB. | `MessageTooLong` |
 //! | A node subscribes to up to 100,000 topics. The cluster has as many, or up to a million with `processes.max_topics`. | `TooManyTopics` |
 //! | A node has up to 1,048,576 subscriptions. | `TooManySubscriptions` |
@@ -223,6 +255,8 @@ pub(crate) mod draft;
 mod forwarder;
 mod interests;
 mod messages;
+mod name;
+pub(crate) mod patterns;
 mod peer;
 mod progress;
 pub(crate) mod record;
@@ -235,30 +269,26 @@ mod subscriptions;
 mod table;
 #[cfg(test)]
 mod tests;
+mod topic_message;
 
+pub use name::{MAX_PATTERN, MAX_PATTERN_LEVELS, MAX_TOPIC_NAME, PatternError, TopicName};
 pub use progress::NODE_PATIENCE;
 pub use server::TopicServer;
+pub use topic_message::TopicMessage;
 
 pub use crate::processes::overview::counts::TopicCounts;
 
-pub(crate) use draft::{CopyWay, Draft, WaitingCopy};
+pub(crate) use draft::{CopyWay, Dispatch, Draft, WaitingCopy};
 
-use alloc::string::String;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::fmt;
 
-use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::interface::declaration::services::topics::EVENT_MARK;
 pub use crate::interface::declaration::services::topics::TOPIC_SERVER;
 use crate::processes::description::{Meaning, MessageKind};
-use crate::types::{ChannelId, Duration, NotWritten, ProcessId, append, read_whole};
-
-/// The maximum length of the name of a topic, in bytes of UTF-8.
-pub const MAX_TOPIC_NAME: usize = 255;
+use crate::types::{ChannelId, Duration, NodeId, NotWritten, ProcessId, read_whole};
 
 /// The maximum number of topics with subscribers on one node. It is also the default limit of the cluster,
 /// which [`max_topics`](crate::config::ProcessConfig::max_topics) raises.
@@ -286,71 +316,6 @@ pub const REQUEST_PATIENCE: Duration = Duration::from_secs(30);
 /// The first byte of a [`TopicEvent::Message`].
 const MESSAGE: u8 = 0;
 
-/// The name of a topic: any text of at most [`MAX_TOPIC_NAME`] bytes. Cloning it is cheap.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String")]
-#[doc(alias = "subject")]
-pub struct TopicName(Arc<str>);
-
-impl TopicName {
-    /// Creates a name.
-    ///
-    /// # Errors
-    /// [`TopicRefusal::NameTooLong`].
-    pub fn new(text: &str) -> Result<Self, TopicRefusal> {
-        match text.len() {
-            0..=MAX_TOPIC_NAME => Ok(Self(text.into())),
-            bytes => Err(TopicRefusal::NameTooLong(bytes)),
-        }
-    }
-
-    /// The text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-
-    /// Encodes a message in the form that subscribers get, at the end of a buffer.
-    fn append(
-        &self,
-        buffer: Vec<u8>,
-        message: &(impl Serialize + ?Sized),
-    ) -> Result<Vec<u8>, TopicRefusal> {
-        let buffer = EVENT_MARK.append(buffer, &(self, TopicEvent::Message(())));
-        let head = buffer.len();
-        let buffer = append(buffer, message).map_err(TopicRefusal::Encode)?;
-        match buffer.len() - head {
-            0..=MAX_PUBLICATION => Ok(buffer),
-            bytes => Err(TopicRefusal::MessageTooLong(bytes)),
-        }
-    }
-
-    /// Encodes an event without a message, such as a loss, for the subscribers of this topic.
-    fn notice(&self, event: &TopicEvent<()>) -> Bytes {
-        EVENT_MARK.write(&(self, event))
-    }
-}
-
-impl TryFrom<String> for TopicName {
-    type Error = TopicRefusal;
-
-    fn try_from(text: String) -> Result<Self, TopicRefusal> {
-        Self::new(&text)
-    }
-}
-
-impl fmt::Debug for TopicName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self.as_str(), f)
-    }
-}
-
-impl fmt::Display for TopicName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
 /// What a subscriber gets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -368,10 +333,28 @@ pub enum TopicEvent<T> {
     Unreadable,
     /// The subscription has ended, because the topic server or the topic's forwarder has stopped.
     Ended,
+    /// The server ends the subscription to a pattern, for this reason: [`TopicRefusal::OldNode`].
+    /// [`TopicEvent::Ended`] follows.
+    Refused(TopicRefusal),
+}
+
+impl<T> TopicEvent<T> {
+    /// Decodes an event that has no message.
+    #[cold]
+    fn read_notice(event: &[u8]) -> Self {
+        match read_whole(event) {
+            Ok(TopicEvent::<()>::Missed(count)) => Self::Missed(count),
+            Ok(TopicEvent::Gap) => Self::Gap,
+            Ok(TopicEvent::Ended) => Self::Ended,
+            Ok(TopicEvent::Refused(refusal)) => Self::Refused(refusal),
+            Ok(TopicEvent::Message(()) | TopicEvent::Unreadable) | Err(_) => Self::Unreadable,
+        }
+    }
 }
 
 impl<T: DeserializeOwned> TopicEvent<T> {
     /// Decodes a message to a subscriber, with the name of its topic. `None` for any other message.
+    /// For the subscriber of a pattern, the events without a publication have the text of the pattern.
     #[must_use]
     pub fn read(payload: &[u8]) -> Option<(&str, Self)> {
         let (topic, event) = EVENT_MARK.split(payload)?;
@@ -391,7 +374,7 @@ impl<T: DeserializeOwned> TopicEvent<T> {
             // Decode `T` on its own, so that the enum around it does not count toward the nesting
             // limit.
             [MESSAGE, message @ ..] => read_whole(message).map_or(Self::Unreadable, Self::Message),
-            _ => read_whole(event).unwrap_or(Self::Unreadable),
+            _ => Self::read_notice(event),
         }
     }
 }
@@ -421,8 +404,8 @@ pub enum WhenFull {
 pub enum TopicCall {
     /// Get the identifier of the server. Servers ask each other this.
     Identify,
-    /// Send a process of this node the [`TopicEvent`]s of a topic, until it ends or unsubscribes.
-    /// Subscribing again changes only [`WhenFull`].
+    /// Send a process of this node the [`TopicEvent`]s of a topic or a [pattern](TopicName::pattern),
+    /// until it ends or unsubscribes. Subscribing again changes only [`WhenFull`].
     Subscribe(TopicName, ProcessId, WhenFull),
     /// End a subscription. Publications that have reached the node may still arrive.
     Unsubscribe(TopicName, ProcessId),
@@ -432,6 +415,8 @@ pub enum TopicCall {
     AwaitReady,
     /// Get the numbers of topics and subscribers.
     Counts,
+    /// Ask whether a publication to this topic may [have subscribers](TopicServer::has_subscribers).
+    HasSubscribers(TopicName),
 }
 
 impl TopicCall {
@@ -441,7 +426,7 @@ impl TopicCall {
     /// sent even if its call times out.
     ///
     /// # Errors
-    /// [`TopicRefusal::Encode`]; [`TopicRefusal::MessageTooLong`].
+    /// [`TopicRefusal::Encode`]; [`TopicRefusal::MessageTooLong`]; [`TopicRefusal::IsPattern`].
     pub fn publish(
         topic: &TopicName,
         channel: ChannelId,
@@ -472,6 +457,8 @@ pub enum TopicReply {
     Refused(TopicRefusal),
     /// The numbers of topics and subscribers.
     Counts(TopicCounts),
+    /// Whether the topic may have subscribers.
+    HasSubscribers(bool),
 }
 
 impl TopicReply {
@@ -481,7 +468,7 @@ impl TopicReply {
         match self {
             Self::Done => Some(Ok(())),
             Self::Refused(refusal) => Some(Err(refusal)),
-            Self::Server(_) | Self::Counts(_) => None,
+            Self::Server(_) | Self::Counts(_) | Self::HasSubscribers(_) => None,
         }
     }
 }
@@ -517,4 +504,21 @@ pub enum TopicRefusal {
     /// The node has no room for the forwarder of the topic, or has ended it.
     #[error("the node is stopping or has too many processes; raise processes.max_processes")]
     NoCourier,
+    /// The name begins with the noncharacters U+FDD0 U+FFFF, which mark a pattern on the wire.
+    #[error("the name of a topic must not begin with U+FDD0 U+FFFF; put other text before them")]
+    ReservedName,
+    /// The pattern is malformed.
+    #[error("the pattern is malformed at byte {offset}: {error}")]
+    BadPattern {
+        /// The first byte that is wrong, counted from zero.
+        offset: usize,
+        /// What is wrong there.
+        error: PatternError,
+    },
+    /// The request needs the name of a topic, and has a pattern.
+    #[error("only a subscription takes a pattern; use a name from `TopicName::new`")]
+    IsPattern,
+    /// This node uses topics and runs 0.1.12, so it would publish nothing to a pattern.
+    #[error("the node {0} runs 0.1.12, which has no patterns; upgrade it, and subscribe again")]
+    OldNode(NodeId),
 }

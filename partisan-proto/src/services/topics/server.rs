@@ -8,6 +8,7 @@ mod broadcasting;
 mod buffering;
 mod links;
 mod publishing;
+mod queue;
 mod readiness;
 
 use alloc::vec::Vec;
@@ -15,7 +16,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use self::links::Departed;
-use self::publishing::Queue;
+use self::queue::Queue;
 use super::absent::Absent;
 use super::aggregation::Aggregation;
 use super::audiences::Audiences;
@@ -85,6 +86,8 @@ pub struct TopicServer {
     rtt: Rtt,
     /// Whether the server knows enough of the others' interests to publish.
     is_ready: bool,
+    /// A driver's publisher can outlast the server, but no watermark would report its later copies.
+    has_said_goodbye: bool,
     awaiting_ready: Vec<Caller<TopicReply>>,
     queue: Queue,
     buffers: RelayBuffers,
@@ -137,18 +140,21 @@ impl TopicServer {
                 self.sync_all(cx);
                 return Ok(Some(TopicReply::Done));
             }
-            // A publication must not overtake the queued ones of its topic.
-            TopicCall::Publish(publication)
-                if self.queue.waiting_for(&publication.topic) == 0
-                    && self.poll_receivers(cx, &publication) =>
-            {
-                self.publish(cx, &publication);
-                return Ok(Some(TopicReply::Done));
+            TopicCall::HasSubscribers(topic) => {
+                topic.refuse_pattern()?;
+                return Ok(Some(TopicReply::HasSubscribers(self.has_subscribers(&topic))));
             }
+            TopicCall::Publish(publication) => return self.on_publication(cx, publication, caller),
 
             // The remaining calls have to wait.
-            _ if self.is_busy(&call) => return Err(TopicRefusal::Busy),
             TopicCall::Subscribe(topic, process, when_full) => {
+                topic.check()?;
+                if let Some(refusal) =
+                    topic.is_pattern().then(|| self.refusal_of_patterns()).flatten()
+                {
+                    return Err(refusal);
+                }
+                self.refuse_if_busy(self.subscriptions.waiting_for(&topic))?;
                 let request = (topic, process, when_full);
                 self.subscriptions.subscribe(cx, &mut self.audiences, request, caller)?;
                 if self.subscriptions.has_unconfirmed() {
@@ -156,20 +162,24 @@ impl TopicServer {
                 }
                 self.sync_all(cx);
             }
-            TopicCall::Publish(publication) => self.queue.push(publication, caller)?,
-            TopicCall::AwaitReady => self.awaiting_ready.push(caller),
+            TopicCall::AwaitReady => {
+                self.refuse_if_busy(self.awaiting_ready.len())?;
+                self.awaiting_ready.push(caller);
+            }
         }
         Ok(None)
     }
 
-    /// Whether the backlog is too long to accept this request.
-    fn is_busy(&self, call: &TopicCall) -> bool {
-        let topic_backlog = match call {
-            TopicCall::Subscribe(topic, ..) => self.subscriptions.waiting_for(topic),
-            TopicCall::Publish(publication) => self.queue.waiting_for(&publication.topic),
-            _ => self.awaiting_ready.len(),
-        };
-        self.waiting() >= if topic_backlog < TOPIC_RESERVE { 2 * MAX_WAITING } else { MAX_WAITING }
+    /// Refuses a request that would wait behind `backlog` others of its topic, if too many wait in all.
+    fn refuse_if_busy(&self, backlog: usize) -> Result<(), TopicRefusal> {
+        let limit = if backlog < TOPIC_RESERVE { 2 * MAX_WAITING } else { MAX_WAITING };
+        if self.waiting() < limit { Ok(()) } else { Err(TopicRefusal::Busy) }
+    }
+
+    /// Why this node can have no patterns now.
+    fn refusal_of_patterns(&self) -> Option<TopicRefusal> {
+        let (server, _) = self.peers.iter().find(|(_, peer)| peer.lacks_patterns())?;
+        Some(TopicRefusal::OldNode(server.node))
     }
 
     /// The number of requests without an answer.
@@ -373,6 +383,14 @@ impl TopicServer {
         self.dialing.note_addresses(cx);
         self.rtt = cx.rtt();
         self.poll_buffers(cx);
+        // This precedes the confirmations, because an old server confirms patterns too.
+        if self.subscriptions.has_patterns()
+            && let Some(refusal) = self.refusal_of_patterns()
+        {
+            self.subscriptions.end_patterns(cx, &mut self.audiences, &refusal);
+            self.sync_all(cx);
+        }
+
         let Some(elapsed) = self.catch_up_since.map(|since| cx.now().since(since)) else { return };
         self.update_readiness(cx, elapsed);
         self.set_timers(cx);
@@ -447,7 +465,8 @@ impl GenServer for TopicServer {
 
     fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
         ReceiverPoll::answer(cx, call, from, |topic, process| {
-            TopicName::new(topic).is_ok_and(|topic| self.subscriptions.contains(&topic, process))
+            TopicName::from_wire(topic)
+                .is_ok_and(|topic| self.subscriptions.contains(&topic, process))
         })
     }
 
@@ -474,6 +493,7 @@ impl GenServer for TopicServer {
 
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
         self.is_ready = false;
+        self.has_said_goodbye = true;
         self.say_goodbye(cx);
         self.subscriptions.end_all(cx, &mut self.audiences);
     }

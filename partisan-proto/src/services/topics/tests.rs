@@ -3,10 +3,14 @@
 mod distant;
 mod encoding;
 mod goodbyes;
+mod patterns;
 
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec;
 use core::ops::Range;
+
+use bytes::Bytes;
 
 use super::TopicEvent::{Ended, Gap, Message, Missed};
 use super::absent::{Absence, Absent, Loss, MAX_ABSENT};
@@ -51,7 +55,7 @@ fn publication(stamp: Stamp, message: &impl Serialize) -> Bytes {
     let mut draft = Draft::default();
     draft.write(&topic("t"), message).unwrap();
     draft.copies.push((process(1, 1), stamp));
-    draft.send(|_, _| false).remove(0).1
+    draft.send(|_, _| false)[0].1.concat().into()
 }
 
 #[test]
@@ -337,7 +341,8 @@ fn each_copy_of_a_draft_has_its_own_stamp_and_reports_show_the_message() {
         draft.copies.extend(stamps.map(|stamp| (process(2, 9), stamp)));
         let event = topic("t").append(Vec::new(), text).unwrap();
         let copies = stamps.map(|it| (process(2, 9), record::write(it, &event)));
-        assert_eq!(draft.send(|_, _| false), copies);
+        let unsent = draft.send(|_, _| false).into_iter().map(|(to, [copy, _])| (to, copy));
+        assert_eq!(Vec::from_iter(unsent), copies);
         let meaning = description.meanings(Payload::Message(&copies[0].1))[0];
         assert_eq!((meaning.subject, read_whole(meaning.value)), (Some("t"), Ok(text)));
     }
@@ -370,7 +375,7 @@ fn a_publication_has_one_copy_for_each_forwarder_and_a_watermark_follows_a_pause
     audiences.set(process(3, 1), topic("t"), None);
     audiences.forget(process(4, 1));
 
-    audiences.begin(&topic("t"), CHANNEL, &mut draft);
+    let dispatch = audiences.begin(&topic("t"), CHANNEL, &mut draft);
     let [(forwarder, first)] = draft.copies[..] else { panic!("{draft:?}") };
     assert_eq!((forwarder, first.number), (process(2, 9), 0));
 
@@ -381,7 +386,7 @@ fn a_publication_has_one_copy_for_each_forwarder_and_a_watermark_follows_a_pause
     };
     assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[]; 2], "the driver still sends");
 
-    audiences.end(&topic("t"));
+    audiences.end(&topic("t"), dispatch);
     let watermark = Stamp { number: 1, ..first };
     assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[watermark]; 2]);
 
@@ -480,8 +485,8 @@ fn the_watermarks_of_many_topics_are_sent_in_steps() {
     let mut bench = Bench::new();
     for name in (0..SWEEP_STEP + 5).map(topic) {
         audiences.set(process(2, 1), name.clone(), Some(Serial(9)));
-        audiences.begin(&name, CHANNEL, &mut Draft::default());
-        audiences.end(&name);
+        let dispatch = audiences.begin(&name, CHANNEL, &mut Draft::default());
+        audiences.end(&name, dispatch);
     }
 
     // The first sweep only notices that the topics are active. The second sends their watermarks.
@@ -509,7 +514,9 @@ fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
     let mut fill = |audiences: &mut Audiences| {
         let mut sent = 0;
         while audiences.receivers(&t)[0].full_window().is_none() {
-            bench.step(|cx| audiences.publish(cx, &long, |_, _, _| (CopyWay::Direct, false)));
+            bench.step(|cx| {
+                audiences.publish(cx, &long.topic, &long, |_, _, _| (CopyWay::Direct, false))
+            });
             sent += 1;
         }
         (sent, watermarks(&mut bench))

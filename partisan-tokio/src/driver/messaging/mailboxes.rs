@@ -138,6 +138,11 @@ impl Mailboxes {
         queue.filter(|queue| queue.owner.is_some())
     }
 
+    /// Whether a process has this name.
+    pub(crate) fn has_process(&self, name: &str) -> bool {
+        self.directory.read().named(name).is_some_and(|queue| queue.owner.is_some())
+    }
+
     /// The mailbox of the process at this address.
     pub(crate) fn server(&self, address: &ServerAt) -> Option<Arc<MailboxQueue>> {
         let queue = match address {

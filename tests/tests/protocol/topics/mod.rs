@@ -2,6 +2,7 @@
 //! publication that they miss, and all nodes converge on the same presence values.
 
 mod on_demand;
+mod patterns;
 mod relays;
 mod restarts;
 
@@ -38,6 +39,8 @@ type Publication = (ProcessId, u64);
 /// A record of what the [`User`] processes did and observed.
 #[derive(Debug, Default)]
 struct Ledger {
+    /// Whether the users that the sweep spawns are those of [`patterns`].
+    has_patterns: bool,
     /// When each publication was requested, and its topic.
     published: BTreeMap<Publication, (Instant, TopicName)>,
     subscribers: BTreeMap<ProcessId, Subscription>,
@@ -69,12 +72,21 @@ struct Trial(Arc<Mutex<Ledger>>);
 struct User {
     trial: Trial,
     subscribed_topic: TopicName,
-    published_topic: TopicName,
+    /// It publishes to these in turn.
+    published_topics: Vec<TopicName>,
     rounds: u64,
     exits: bool,
     subscribing: Option<Pending<TopicReply>>,
     publishing: Vec<(Pending<TopicReply>, u64, Instant)>,
     joining: Option<(Pending<MemberReply>, Value)>,
+}
+
+/// What a user subscribes to, and the topics to which it publishes.
+type Topics = (TopicName, Vec<TopicName>);
+
+fn named(numbers: [u64; 2]) -> Topics {
+    let [subscribed, published] = numbers.map(|it| TopicName::new(&format!("topic {it}")).unwrap());
+    (subscribed, vec![published])
 }
 
 fn room() -> ProcessName {
@@ -104,7 +116,12 @@ impl Actor for User {
         let mut ledger = trial.ledger();
         match input {
             Input::Message { payload, .. } => {
-                if let Some((_, event)) = TopicEvent::read(&payload) {
+                if let Some((name, event)) = TopicEvent::read(&payload) {
+                    let is_message = matches!(event, TopicEvent::Message(_));
+                    assert!(
+                        !is_message || patterns::covers(&self.subscribed_topic, name),
+                        "{name}"
+                    );
                     ledger.subscribers.get_mut(&me).unwrap().events.push((cx.now(), event));
                 }
                 let Some((_, change)) = MemberChange::read(&payload) else { return };
@@ -122,7 +139,7 @@ impl Actor for User {
                     ledger.subscribers.get_mut(&me).unwrap().since = Some(cx.now());
                 }
                 for (_, number, at) in self.publishing.iter().filter(|(call, ..)| done(call)) {
-                    ledger.published.insert((me, *number), (*at, self.published_topic.clone()));
+                    ledger.published.insert((me, *number), (*at, self.topic_of(*number).clone()));
                 }
                 if let Some((call, value)) = &self.joining
                     && call.answer(&signal) == Some(Ok(MemberReply::Done))
@@ -136,6 +153,10 @@ impl Actor for User {
 }
 
 impl User {
+    fn topic_of(&self, number: u64) -> &TopicName {
+        &self.published_topics[number as usize % self.published_topics.len()]
+    }
+
     fn next_round(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me();
         if self.rounds == 0 {
@@ -147,7 +168,7 @@ impl User {
         self.rounds -= 1;
         let number = self.publishing.len() as u64;
         let publish =
-            TopicCall::publish(&self.published_topic, ChannelId::DEFAULT, &(me, number)).unwrap();
+            TopicCall::publish(self.topic_of(number), ChannelId::DEFAULT, &(me, number)).unwrap();
         let call = TopicServer::on(me.node).call(cx, &publish, None).unwrap();
         self.publishing.push((call, number, cx.now()));
         let value = Value::new(&number).unwrap();
@@ -174,7 +195,9 @@ impl Application for Trial {
             let topics = [dice % 3, dice / 3 % 3];
             let rounds = dice / 9 % 12;
             let exits = !(dice / 108).is_multiple_of(3);
-            self.spawn(world, node, topics, rounds, exits);
+            let has_patterns = self.ledger().has_patterns;
+            let topics = if has_patterns { patterns::draw(dice) } else { named(topics) };
+            self.spawn_user(world, node, topics, rounds, exits);
         }
     }
 
@@ -216,8 +239,11 @@ impl Trial {
 
     /// Spawns a user that subscribes to the first of `topics`, and publishes to the second.
     fn spawn(&self, world: &mut World, node: usize, topics: [u64; 2], rounds: u64, exits: bool) {
-        let [subscribed_topic, published_topic] =
-            topics.map(|it| TopicName::new(&format!("topic {it}")).unwrap());
+        self.spawn_user(world, node, named(topics), rounds, exits);
+    }
+
+    fn spawn_user(&self, world: &mut World, node: usize, topics: Topics, rounds: u64, exits: bool) {
+        let (subscribed_topic, published_topics) = topics;
         let trial = self.clone();
         let subscribing = None;
         let publishing = Vec::new();
@@ -225,7 +251,7 @@ impl Trial {
         let user = User {
             trial,
             subscribed_topic,
-            published_topic,
+            published_topics,
             rounds,
             exits,
             subscribing,
@@ -289,7 +315,8 @@ impl Ledger {
             }
         }
         let incarnations: BTreeMap<_, _> = alive.iter().map(|it| (it.node, it.birth)).collect();
-        let of_topic = self.published.iter().filter(|(_, (_, other))| other == topic);
+        let of_topic =
+            self.published.iter().filter(|(_, (_, it))| patterns::covers(topic, it.as_str()));
         let lost = of_topic.filter(|(it, (at, _))| {
             // A later `Gap` reports the loss. If the publisher's incarnation is gone, any `Gap`
             // counts, and none is needed if the subscriber never heard from that publisher.
@@ -305,9 +332,15 @@ impl Ledger {
 }
 
 fn sweep(manager: &ManagerConfig, nodes: usize, seeds: u64) {
+    sweep_with::<false>(manager, nodes, seeds);
+}
+
+fn sweep_with<const HAS_PATTERNS: bool>(manager: &ManagerConfig, nodes: usize, seeds: u64) {
     for seed in 0..partisan_sim::tier::pick(1, seeds) {
         let prepare: fn(&mut World) = |world| {
-            world.run_application(Rc::<Trial>::default(), 0);
+            let trial = Rc::<Trial>::default();
+            trial.ledger().has_patterns = HAS_PATTERNS;
+            world.run_application(trial, 0);
             // These nodes have already started, with only a group server.
             for node in world.live().collect::<Vec<_>>() {
                 let (actor, options) =

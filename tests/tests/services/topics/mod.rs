@@ -3,6 +3,7 @@
 mod limits;
 mod lost_rounds;
 mod on_demand;
+mod patterns;
 mod relays;
 mod released_copies;
 mod slow_receivers;

@@ -1,5 +1,7 @@
 //! When copies enter and leave the [relay buffers](crate::services::topics::buffers).
 
+use alloc::vec::Vec;
+
 use bytes::Bytes;
 
 use super::TopicServer;
@@ -7,8 +9,8 @@ use crate::processes::ActorContext;
 use crate::processes::host::Notice;
 use crate::services::topics::audiences::Receiver;
 use crate::services::topics::peer::Peer;
-use crate::services::topics::{CopyWay, Draft, TopicName, WaitingCopy, WhenFull};
-use crate::types::Instant;
+use crate::services::topics::{CopyWay, TopicName, WaitingCopy, WhenFull};
+use crate::types::{Instant, ProcessId};
 
 impl TopicServer {
     /// Takes over a copy that [`TopicServer::way_of`] has delayed or skipped, if it waits for the
@@ -25,13 +27,20 @@ impl TopicServer {
             .is_some()
     }
 
-    /// Keeps a driver from sending those copies of a draft at once that could overtake others.
+    /// The forwarders whose copies a driver must not send at once, because they could overtake others. They
+    /// are sorted.
+    #[inline]
+    pub(super) fn delayed_copies(&self, topic: &TopicName) -> Vec<ProcessId> {
+        if self.buffers.is_empty() { Vec::new() } else { self.buffered_forwarders(topic) }
+    }
+
     #[cold]
-    pub(super) fn delay_copies(&self, topic: &TopicName, draft: &mut Draft) {
+    fn buffered_forwarders(&self, topic: &TopicName) -> Vec<ProcessId> {
         let receivers = self.audiences.receivers(topic).iter();
-        let delayed = receivers.filter(|it| self.buffers.contains(it.server));
-        draft.delayed = delayed.map(Receiver::process).collect();
-        draft.delayed.sort_unstable();
+        let buffered = receivers.filter(|it| self.buffers.contains(it.server));
+        let mut forwarders = Vec::from_iter(buffered.map(Receiver::process));
+        forwarders.sort_unstable();
+        forwarders
     }
 
     /// Whether a copy of this length can wait in a buffer, if it cannot be sent.

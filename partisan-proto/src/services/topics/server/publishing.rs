@@ -1,13 +1,14 @@
 //! The two ways to publish: by a driver, and by a request to the server. Both follow the same
 //! [rules](crate::processes::topics::progress) about other nodes.
 
-use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::iter;
 
 use bytes::Bytes;
 
 use super::{TopicServer, links};
-use crate::interface::{Lane, Routes};
+use crate::interface::Routes;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
 use crate::services::topics::audiences::Receiver;
@@ -17,60 +18,27 @@ use crate::services::topics::messages::Stamp;
 use crate::services::topics::peer::Peer;
 use crate::services::topics::progress::{Obstacle, POLL_INTERVAL, RELAY_TIMEOUT};
 use crate::services::topics::{
-    CopyWay, Draft, MAX_WAITING_BYTES, Publication, TopicName, TopicRefusal, TopicReply,
-    WaitingCopy, WhenFull, record,
+    CopyWay, Dispatch, Draft, Publication, TopicName, TopicRefusal, TopicReply, WaitingCopy,
+    WhenFull, record,
 };
 use crate::types::ordered::OrderedMap;
 use crate::types::rtt::Rtt;
 use crate::types::{ChannelId, CommandError, Instant, NodeId, ProcessId};
 use crate::wire::Destination;
 
-/// The publications that wait in the server.
-#[derive(Debug, Default)]
-pub(super) struct Queue {
-    by_topic: OrderedMap<TopicName, VecDeque<(Publication, Caller<TopicReply>)>>,
-    pub(super) count: usize,
-    bytes: usize,
-    /// Whether the fast timer must poll the queue, because a publication waits for a node that may
-    /// be skipped.
-    pub(super) needs_polling: bool,
-}
-
-impl Queue {
-    pub(super) fn waiting_for(&self, topic: &TopicName) -> usize {
-        self.by_topic.get(topic).map_or(0, VecDeque::len)
-    }
-
-    /// Queues a publication. The first one of a topic has a higher limit, so that a blocked topic
-    /// cannot starve the others.
-    pub(super) fn push(
-        &mut self,
-        publication: Publication,
-        caller: Caller<TopicReply>,
-    ) -> Result<(), TopicRefusal> {
-        let is_first = self.waiting_for(&publication.topic) == 0;
-        let bytes = self.bytes + publication.event.len();
-        if bytes > if is_first { 2 * MAX_WAITING_BYTES } else { MAX_WAITING_BYTES } {
-            return Err(TopicRefusal::Busy);
-        }
-        self.count += 1;
-        self.bytes = bytes;
-        let queue = self.by_topic.entry(publication.topic.clone()).or_default();
-        queue.push_back((publication, caller));
-        Ok(())
-    }
-}
-
 impl TopicServer {
     /// Begins a publication that bypasses the server's mailbox, for a driver that keeps the server
-    /// behind a lock. Numbers one copy of the draft for each forwarder, and returns their lane.
+    /// behind a lock. Numbers one copy of the draft for each forwarder of the topic.
     /// Returns `None` if the driver must first call
     /// [`TopicCall::AwaitReady`](crate::processes::topics::TopicCall::AwaitReady).
     ///
     /// The driver sends the copies ([`Draft::send`]), and asks [`TopicServer::way_of`] about those
-    /// that cannot go at once. Then it calls [`TopicServer::end_publication`], even if it gave up,
-    /// and only then begins the next publication of this topic. Subscribers are told of a copy that
-    /// it did not send.
+    /// that cannot go at once. If there were any copies, it calls [`TopicServer::end_dispatch`], even if
+    /// it gave up, and only then begins the next publication of this topic. Subscribers are told of a copy
+    /// that it did not send.
+    ///
+    /// It then does the same with [`TopicServer::dispatch_to_pattern`], while there is a [`Draft::next_pattern`].
+    /// The publishers of a pattern must take turns on each channel, whatever their topics.
     #[inline]
     #[doc(hidden)]
     pub fn begin_publication(
@@ -78,18 +46,53 @@ impl TopicServer {
         topic: &TopicName,
         channel: ChannelId,
         draft: &mut Draft,
-    ) -> Option<Lane> {
-        if !self.buffers.is_empty() {
-            self.delay_copies(topic, draft);
-        }
+    ) -> Option<Dispatch> {
+        draft.delayed = self.delayed_copies(topic);
         self.is_ready.then(|| self.audiences.begin(topic, channel, draft))
     }
 
-    /// Ends what [`TopicServer::begin_publication`] began.
+    /// Numbers the copies for [`Draft::next_pattern`]. `None` if the server has stopped meanwhile. The
+    /// publication must then fail.
     #[inline]
     #[doc(hidden)]
-    pub fn end_publication(&mut self, topic: &TopicName) {
-        self.audiences.end(topic);
+    pub fn dispatch_to_pattern(
+        &mut self,
+        channel: ChannelId,
+        draft: &mut Draft,
+    ) -> Option<Dispatch> {
+        let (_, pattern) = draft.next_pattern().filter(|_| !self.has_said_goodbye)?;
+        draft.delayed = self.delayed_copies(pattern);
+        self.audiences.begin_pattern(channel, draft)
+    }
+
+    /// Records that the copies for a topic or a pattern were sent or given up.
+    #[inline]
+    #[doc(hidden)]
+    pub fn end_dispatch(&mut self, topic: &TopicName, dispatch: Dispatch) {
+        self.audiences.end(topic, dispatch);
+    }
+
+    /// Gives up a publication that has a [`Draft::next_pattern`]. The remaining subscribers are told of it.
+    #[doc(hidden)]
+    pub fn cancel_publication(&mut self, channel: ChannelId, draft: &mut Draft) {
+        self.audiences.skip_patterns(channel, draft);
+    }
+
+    /// Whether a publication to this topic may have a subscriber. That counts patterns, and the nodes that
+    /// cannot be reached until they are declared dead. It is also true while the server does not know the
+    /// subscriptions of some node.
+    ///
+    /// A publisher may leave out a publication after `false`. A subscriber that this node learns of too late then
+    /// gets a [`TopicEvent::Gap`](crate::processes::topics::TopicEvent::Gap), as if it had been published.
+    pub fn has_subscribers(&mut self, topic: &TopicName) -> bool {
+        let may_have = !self.is_ready
+            || self.audiences.has_receivers(topic)
+            || self.discovery.has_unidentified()
+            || self.peers.values().any(|peer| !peer.is_known);
+        if !may_have {
+            self.audiences.add_to_history(topic);
+        }
+        may_have
     }
 
     /// Decides about a copy that a driver could not send at once. The driver asks again after each
@@ -201,12 +204,66 @@ impl TopicServer {
             && self.audiences.receivers(copy.topic).iter().any(can_relay)
     }
 
+    /// Serves a request to publish. Returns `None` if it is answered through `caller`.
+    pub(super) fn on_publication(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        publication: Publication,
+        caller: Caller<TopicReply>,
+    ) -> Result<Option<TopicReply>, TopicRefusal> {
+        let topic = &publication.topic;
+        topic.refuse_pattern()?;
+        let patterns =
+            if self.is_ready { self.audiences.match_patterns(topic) } else { Vec::new() };
+        if patterns.is_empty() && self.try_publish(cx, topic, &publication) {
+            return Ok(Some(TopicReply::Done));
+        }
+
+        // A refusal must change nothing, so it precedes the first copy.
+        let backlogs = iter::once(topic).chain(&patterns).map(|it| self.queue.waiting_for(it));
+        let backlog = backlogs.max().unwrap_or(0);
+        self.refuse_if_busy(backlog)?;
+        let waiting = self.queue.admit(publication, caller, backlog)?;
+
+        for topic in iter::once(waiting.publication.topic.clone()).chain(patterns) {
+            if !self.try_publish(cx, &topic, &waiting.publication) {
+                self.queue.push(topic, &waiting);
+            }
+        }
+        if !self.is_ready {
+            self.queue.unmatched.push_back(Arc::clone(&waiting));
+        }
+        self.queue.release(cx, waiting);
+        Ok(None)
+    }
+
+    /// Sends a publication to its topic or to a pattern, unless it must wait. It does not overtake those
+    /// that are queued.
+    fn try_publish(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        topic: &TopicName,
+        publication: &Publication,
+    ) -> bool {
+        let can_publish =
+            self.queue.waiting_for(topic) == 0 && self.poll_receivers(cx, topic, publication);
+        if can_publish {
+            self.publish(cx, topic, publication);
+        }
+        can_publish
+    }
+
     /// Whether the server may send a publication now.
-    pub(super) fn poll_receivers(&mut self, cx: &ActorContext<'_>, next: &Publication) -> bool {
+    fn poll_receivers(
+        &mut self,
+        cx: &ActorContext<'_>,
+        topic: &TopicName,
+        next: &Publication,
+    ) -> bool {
         let mut can_publish = self.is_ready;
         let length = record::HEAD + next.event.len();
         // Poll every node without an early exit, so that their stall timeouts run concurrently.
-        for receiver in self.audiences.receivers(&next.topic) {
+        for receiver in self.audiences.receivers(topic) {
             let Self { peers, discovery, buffers, .. } = self;
             if way_to(cx.now(), self.rtt, peers, discovery, buffers, receiver) == CopyWay::Later
                 && !self.can_buffer(cx.now(), receiver, length)
@@ -224,11 +281,11 @@ impl TopicServer {
 
     /// Sends, relays or skips the copy for each node with a subscriber. The caller must have
     /// checked [`TopicServer::poll_receivers`].
-    pub(super) fn publish(&mut self, cx: &mut ActorContext<'_>, publication: &Publication) {
+    fn publish(&mut self, cx: &mut ActorContext<'_>, topic: &TopicName, publication: &Publication) {
         let now = cx.now();
         let length = publication.event.len();
         let mut shared_event = None;
-        self.audiences.publish(cx, publication, |receiver, stamp, lane| {
+        self.audiences.publish(cx, topic, publication, |receiver, stamp, lane| {
             let Self { peers, discovery, buffers, .. } = self;
             let way = way_to(now, self.rtt, peers, discovery, buffers, receiver);
             let Some(Peer { progress, .. }) = peers.get_mut(&receiver.server) else {
@@ -244,7 +301,7 @@ impl TopicServer {
                 let head = Bytes::copy_from_slice(&record::head(stamp, length));
                 let event =
                     shared_event.get_or_insert_with(|| Bytes::copy_from_slice(&publication.event));
-                buffers.push(now, &publication.topic, receiver, lane, [head, event.clone()]);
+                buffers.push(now, topic, receiver, lane, [head, event.clone()]);
             }
 
             progress.on_copy(way);
@@ -255,13 +312,11 @@ impl TopicServer {
     /// Sends the publications of a topic that wait, as far as there is room.
     fn publish_queued(&mut self, cx: &mut ActorContext<'_>, topic: &TopicName) {
         let Some(mut queue) = self.queue.by_topic.remove(topic) else { return };
-        while queue.front().is_some_and(|(next, _)| self.poll_receivers(cx, next))
-            && let Some((publication, caller)) = queue.pop_front()
+        while queue.front().is_some_and(|next| self.poll_receivers(cx, topic, &next.publication))
+            && let Some(waiting) = queue.pop_front()
         {
-            self.queue.count -= 1;
-            self.queue.bytes -= publication.event.len();
-            self.publish(cx, &publication);
-            caller.reply(cx, &TopicReply::Done);
+            self.publish(cx, topic, &waiting.publication);
+            self.queue.release(cx, waiting);
         }
         if !queue.is_empty() {
             self.queue.by_topic.insert(topic.clone(), queue);
@@ -269,6 +324,15 @@ impl TopicServer {
     }
 
     pub(super) fn publish_all_queued(&mut self, cx: &mut ActorContext<'_>) {
+        while self.is_ready
+            && let Some(waiting) = self.queue.unmatched.pop_front()
+        {
+            for pattern in self.audiences.match_patterns(&waiting.publication.topic) {
+                self.queue.push(pattern, &waiting);
+            }
+            self.queue.release(cx, waiting);
+        }
+
         self.queue.needs_polling = false;
         for topic in self.queue.by_topic.keys().cloned().collect::<Vec<_>>() {
             self.publish_queued(cx, &topic);

@@ -11,6 +11,14 @@ fn the_messages_about_a_previous_incarnation_keep_their_encoding() {
 }
 
 #[test]
+fn a_pattern_keeps_its_mark() {
+    let confirmed = ServerMessage::Confirmed(TopicName::pattern("a/#").unwrap(), stamp(10, 300));
+    let golden = "pattern [ff746e019dc4e7b10209efb790efbfbf612f23000000000000000001010aac02]\n";
+    assert_golden(golden, &[("pattern", confirmed.write())]);
+    assert_eq!(ServerMessage::read(&confirmed.write()), Some(confirmed));
+}
+
+#[test]
 fn a_broken_lane_fires_no_monitor_for_a_stamp() {
     use crate::interface::declaration::is_unreported_message;
 
@@ -32,7 +40,7 @@ fn the_details_of_a_link_and_the_denial_of_a_stamp_never_change() {
         ("sync", ServerMessage::SyncWith(link, None, details).write()),
         ("denial", ForwarderMessage::NeverSent(stamp(10, 300)).write()),
     ];
-    let golden = "sync [ff746e019dc4e7b107020103818080801005000000010174012c01000000000000]\n\
+    let golden = "sync [ff746e019dc4e7b107020103818080802005000000010174012c01000000000000]\n\
                   denial [05000000000000000001010aac02]\n";
     assert_golden(golden, &payloads);
 }

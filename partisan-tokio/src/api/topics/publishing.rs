@@ -1,0 +1,239 @@
+//! Sends the copies of a publication, without a call to the topic server.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use partisan_proto::driver::services::{CopyWay, Dispatch, Draft, WaitingCopy};
+use partisan_proto::processes::topics::{TOPIC_SERVER, TopicName, TopicServer};
+use partisan_proto::wire::{AppHeader, Destination};
+use partisan_proto::{ChannelId, NodeId, ProcessId};
+use tokio::time::{sleep, timeout};
+
+use crate::driver::connections::{MIN_SHARED_PAYLOAD, Payload};
+use crate::driver::sending::Envelope;
+use crate::driver::services::{PublishLock, PublishState, Publishers};
+use crate::types::boxed::Boxed;
+use crate::types::sync::RwLock;
+use crate::{Node, SendError, SendOptions};
+
+/// A publication that the server has begun. Dropping it tells the patterns that it has not reached.
+pub(super) struct Publishing<'a> {
+    node: &'a Node,
+    server: &'a RwLock<TopicServer>,
+    channel: ChannelId,
+    state: &'a mut PublishState,
+}
+
+/// The copies for a topic or for one pattern. Dropping it tells the server that they are sent or abandoned.
+struct Copies<'a> {
+    server: &'a RwLock<TopicServer>,
+    topic: &'a TopicName,
+    dispatch: Dispatch,
+}
+
+impl<'a> Publishing<'a> {
+    #[inline]
+    pub(super) const fn new(
+        node: &'a Node,
+        server: &'a RwLock<TopicServer>,
+        channel: ChannelId,
+        state: &'a mut PublishState,
+    ) -> Self {
+        Self { node, server, channel, state }
+    }
+
+    /// Sends the copies for the topic, and then those for each pattern. An error keeps none of them back.
+    /// Returns whether the task should yield, because there was no copy or one had to wait.
+    #[inline]
+    pub(super) async fn send(
+        self,
+        topic: &TopicName,
+        dispatch: Dispatch,
+    ) -> Result<bool, SendError> {
+        let Self { node, server, channel, .. } = self;
+        let PublishState { draft, patterns } = &mut *self.state;
+        let mut should_yield = draft.is_for_nobody() && draft.next_pattern().is_none();
+        let mut outcome = Ok(());
+        if let Some(blocked) = Copies::send(node, server, topic, dispatch, draft) {
+            outcome = blocked.await;
+            should_yield = true;
+        }
+
+        let mut matches = 0;
+        while let Some((position, pattern)) = draft.next_pattern() {
+            let lock = lock_of(node, patterns, position, pattern, channel);
+            let _guard = lock.lock().await;
+            let dispatch = server.write().dispatch_to_pattern(channel, draft);
+            let dispatch = dispatch.ok_or(SendError::Stopped)?;
+            if let Some(blocked) = Copies::send(node, server, &lock.of.topic, dispatch, draft) {
+                outcome = outcome.and(blocked.await);
+                should_yield = true;
+            }
+            matches += 1;
+        }
+        patterns.truncate(matches);
+        outcome.map(|()| should_yield)
+    }
+}
+
+impl Drop for Publishing<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        let draft = &mut self.state.draft;
+        if draft.next_pattern().is_some() {
+            self.server.write().cancel_publication(self.channel, draft);
+        }
+        draft.release();
+    }
+}
+
+/// Returns the lock of the pattern at this position, and keeps it for the next publication.
+#[inline]
+fn lock_of<'a>(
+    node: &Node,
+    locks: &'a mut Vec<Arc<PublishLock>>,
+    position: usize,
+    pattern: &TopicName,
+    channel: ChannelId,
+) -> &'a PublishLock {
+    let channel = Some(channel);
+    if locks
+        .get(position)
+        .is_none_or(|lock| lock.of.topic != *pattern || lock.of.channel != channel)
+    {
+        locks.truncate(position);
+        locks.push(
+            node.driver.services.publish_lock(Publishers { topic: pattern.clone(), channel }),
+        );
+    }
+    &locks[position]
+}
+
+impl Drop for Copies<'_> {
+    fn drop(&mut self) {
+        self.server.write().end_dispatch(self.topic, self.dispatch);
+    }
+}
+
+impl<'a> Copies<'a> {
+    /// Sends each copy that needs no waiting. Returns a future for the others, which sends them concurrently,
+    /// so that a slow node does not delay the rest. It is boxed because it is rare, and would enlarge the
+    /// future of every `publish`.
+    fn send(
+        node: &'a Node,
+        server: &'a RwLock<TopicServer>,
+        topic: &'a TopicName,
+        dispatch: Dispatch,
+        draft: &mut Draft,
+    ) -> Option<Boxed<'a, Result<(), SendError>>> {
+        if draft.is_for_nobody() {
+            return None;
+        }
+        let copies = Self { server, topic, dispatch };
+        let unsent = copies.try_send(node, draft);
+        (!unsent.is_empty()).then(|| {
+            Boxed::new(async move {
+                let sends = unsent.into_iter().map(|copy| copies.send_when_possible(node, copy));
+                join_all(sends).await.into_iter().collect()
+            })
+        })
+    }
+
+    /// Returns the copies that must wait, each in two parts.
+    #[inline]
+    fn try_send(&self, node: &Node, draft: &mut Draft) -> Vec<(ProcessId, [Bytes; 2])> {
+        let lane = self.dispatch.lane;
+        let try_send = |forwarder: ProcessId, copy: Payload<'_>| {
+            let header = AppHeader { destination: Destination::of(&forwarder.into()) };
+            let envelope = Envelope { channel: lane.channel, key: lane.key, relay: false, header };
+            node.driver.try_send(forwarder.node, &envelope, copy).is_ok()
+        };
+
+        if draft.copy_len() >= MIN_SHARED_PAYLOAD {
+            return draft.send_shared(|forwarder, copy| try_send(forwarder, Payload::Parts(copy)));
+        }
+        draft.send(|forwarder, copy| try_send(forwarder, Payload::Record(copy)))
+    }
+
+    /// If a copy has to wait for a session on demand, requests that session and returns `true`.
+    fn request_session(&self, node: &Node, copy: &WaitingCopy<'_>, to: NodeId) -> bool {
+        let published = node.driver.published.load();
+        let routes = &published.routes;
+        if to == node.id() || !routes.awaits_session(to) {
+            return false;
+        }
+        match self.server.read().prefers_session(copy, routes) {
+            true => node.driver.prefer_session(to),
+            false => node.driver.want_session(to),
+        }
+        true
+    }
+
+    /// Sends a blocked copy directly or by relay, or delays, buffers or skips it, as the server
+    /// decides.
+    async fn send_when_possible(
+        &self,
+        node: &Node,
+        (forwarder, mut parts): (ProcessId, [Bytes; 2]),
+    ) -> Result<(), SendError> {
+        let driver = &node.driver;
+        let lane = self.dispatch.lane;
+        let copy = WaitingCopy::new(driver.clock(), self.topic, forwarder, lane);
+        let choose_way = || {
+            let idle_since = driver.idle_since(forwarder.node, lane.channel, lane.key);
+            let published = driver.published.load();
+            self.server.write().way_of(driver.clock(), &copy, &published.routes, idle_since)
+        };
+
+        let mut way = choose_way();
+        let mut has_woken_server = false;
+        loop {
+            if matches!(way, CopyWay::Later | CopyWay::PassedOver) {
+                let is_buffered = self.server.write().try_buffer(driver.clock(), &copy, &parts);
+                if way == CopyWay::Later && !std::mem::replace(&mut has_woken_server, true) {
+                    wake_topic_server(node);
+                }
+                if is_buffered || way == CopyWay::PassedOver {
+                    return Ok(());
+                }
+                sleep(way.pause()).await;
+                way = choose_way();
+                continue;
+            }
+
+            let mut version = driver.version.subscribe();
+            if way == CopyWay::Direct && self.request_session(node, &copy, forwarder.node) {
+                _ = timeout(way.pause(), version.changed()).await;
+                way = choose_way();
+                continue;
+            }
+
+            // A relay and a local mailbox need one buffer, which each retry would otherwise join again.
+            if way == CopyWay::Relayed || forwarder.node == node.id() {
+                parts = [Payload::of_parts(&parts).to_bytes(), Bytes::new()];
+            }
+            let options = SendOptions::from_parts(lane.channel, lane.key, way == CopyWay::Relayed)
+                .with_destination(Destination::of(&forwarder.into()));
+            let mut send =
+                pin!(node.send_payload(forwarder.node, Payload::of_parts(&parts), &options));
+            // Keep waiting on this send until the server chooses a different way.
+            let attempted_way = way;
+            while way == attempted_way {
+                way = match timeout(way.pause(), &mut send).await {
+                    Ok(Err(SendError::Command(error))) => way.after(error)?,
+                    Ok(result) => return result,
+                    Err(_) => choose_way(),
+                };
+            }
+        }
+    }
+}
+
+/// Makes the topic server set its timers. This fails only if the server has other input, or has exited.
+fn wake_topic_server(node: &Node) {
+    if let Ok(options) = SendOptions::default().destination(TOPIC_SERVER) {
+        _ = node.try_send_bytes(node.id(), &Bytes::new(), &options);
+    }
+}
