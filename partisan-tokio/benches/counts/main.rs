@@ -20,6 +20,7 @@ mod clock;
 #[path = "../calls/devices.rs"]
 mod devices;
 mod endpoints;
+mod fan_out;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod operations;

@@ -9,29 +9,27 @@ use partisan_tokio::behaviour::ServerHandle;
 use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::messaging::{Broadcast, Overflow};
 use partisan_tokio::prelude::*;
-use partisan_tokio::process::SpawnOptions;
 use partisan_tokio::testing::LocalCluster;
-use partisan_tokio::{CallOptions, ProcessName, SendOptions, WhenFull};
+use partisan_tokio::{CallOptions, ProcessName, SendOptions};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Mutex, Notify};
 
 use crate::callgrind::start_counting;
 use crate::devices::{ByHand, Request, Typed};
-use crate::endpoints;
 use crate::harness::{TIMEOUT, await_peers};
 use crate::servers::{AsyncEcho, Echo, Repeater};
 use crate::shop::{Checkout, Order};
+use crate::{endpoints, fan_out};
 
 /// How often a round repeats its operation. A multiple of [`CALLERS`].
 pub(crate) const REPETITIONS: usize = 2_048;
 pub(crate) const CALLERS: usize = 64;
-const TOPICS: usize = 1_000;
 const BROADCAST_RECEIVERS: usize = 4;
 const STREAM_WRITE: usize = 4 << 10;
 pub(crate) const MESSAGE: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 pub(crate) const NUMBER: u64 = 1_000_000;
 
-pub(crate) const OPERATIONS: [(&str, Prepare); 18] = [
+pub(crate) const OPERATIONS: [(&str, Prepare); 24] = [
     ("message", || message().boxed_local()),
     ("call-gen-server", || gen_server_call().boxed_local()),
     ("call-async-server", || async_call(1, CALLERS).boxed_local()),
@@ -44,7 +42,13 @@ pub(crate) const OPERATIONS: [(&str, Prepare); 18] = [
     ("keyed-local", || keyed_call(1, || AsyncEcho { is_awaiting: false }).boxed_local()),
     ("keyed-awaiting", || keyed_call(1, || AsyncEcho { is_awaiting: true }).boxed_local()),
     ("keyed-remote", || keyed_call(2, || AsyncEcho { is_awaiting: false }).boxed_local()),
-    ("publication", || publication().boxed_local()),
+    ("publication", || fan_out::publication().boxed_local()),
+    ("publication-fresh", || fan_out::fresh_handle(true).boxed_local()),
+    ("publication-unheard", || fan_out::fresh_handle(false).boxed_local()),
+    ("pattern", || fan_out::pattern().boxed_local()),
+    ("match-among-3", || fan_out::matching(3).boxed_local()),
+    ("match-among-100000", || fan_out::matching(100_000).boxed_local()),
+    ("group-message", || fan_out::group_message().boxed_local()),
     ("broadcast", || broadcast().boxed_local()),
     ("stream", || stream().boxed_local()),
     ("process", || process().boxed_local()),
@@ -197,31 +201,6 @@ async fn keyed_call(nodes: usize, create: fn() -> AsyncEcho) -> Round {
     })
 }
 
-/// Publishes to the topics round-robin. Each has one subscriber, a task on the other node.
-async fn publication() -> Round {
-    let nodes = cluster(2).await;
-    let mut topics = Vec::new();
-    for number in 0..TOPICS {
-        let name = format!("room {number}");
-        let topic = nodes[1].topic::<String>(&name).await.expect("the server starts");
-        let subscriber = topic.subscribe_with(WhenFull::Wait, SpawnOptions::default());
-        let mut subscriber = subscriber.await.expect("confirmed");
-        tokio::spawn(async move {
-            while let Some(TopicEvent::Message(message)) = subscriber.recv().await {
-                on_message(&message);
-            }
-        });
-        topics.push(nodes[0].topic::<String>(&name).await.expect("the server starts"));
-    }
-    let topics = leak(topics);
-    Round::new(1, move || async move {
-        let message = String::from(MESSAGE);
-        for topic in topics.iter().cycle().take(REPETITIONS) {
-            topic.publish(&message).await.expect("sent");
-        }
-    })
-}
-
 async fn broadcast() -> Round {
     let nodes = cluster(1 + BROADCAST_RECEIVERS).await;
     for node in &nodes[1..] {
@@ -282,7 +261,7 @@ async fn async_server<S: AsyncServer>(nodes: usize, server: S) -> &'static Serve
     leak(cluster[nodes - 1].server(started.reference().clone()))
 }
 
-async fn cluster(size: usize) -> &'static [Node] {
+pub(crate) async fn cluster(size: usize) -> &'static [Node] {
     let cluster = leak(LocalCluster::start(size).await.expect("free ports"));
     cluster.join_all(TIMEOUT).await.expect("the nodes meet");
     for node in cluster.nodes() {
@@ -291,7 +270,7 @@ async fn cluster(size: usize) -> &'static [Node] {
     cluster.nodes()
 }
 
-fn on_message(message: &str) {
+pub(crate) fn on_message(message: &str) {
     assert_eq!(message.len(), MESSAGE.len());
     on_arrivals(1);
 }
@@ -304,6 +283,6 @@ pub(crate) fn on_arrivals(count: usize) {
 }
 
 /// Leaks a value so that tasks can borrow it, because reference counting would add to the counts.
-fn leak<T>(value: T) -> &'static T {
+pub(crate) fn leak<T>(value: T) -> &'static T {
     Box::leak(Box::new(value))
 }

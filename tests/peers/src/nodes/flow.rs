@@ -17,6 +17,10 @@ pub(super) enum Flow {
     AllSend,
     /// To 1,000 topics in turn, each with one subscriber on each receiver.
     ManyTopics,
+    /// To 1,000 topics in turn, which match one pattern on each receiver.
+    OnePattern,
+    /// To one topic, which matches one of 1,000 patterns on each receiver.
+    ManyPatterns,
     /// To one topic with 100 subscribers on each receiver.
     ManySubscribers,
     /// To one topic with one subscriber on each receiver.
@@ -25,19 +29,27 @@ pub(super) enum Flow {
 
 impl Flow {
     /// Receivers subscribe in this order, so all subscriptions work once those of the last flow do.
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::OneWay,
         Self::Sends,
         Self::Broadcasts,
         Self::AllSend,
         Self::ManyTopics,
+        Self::OnePattern,
+        Self::ManyPatterns,
         Self::ManySubscribers,
         Self::OneTopic,
     ];
 
     /// The flows of one sender that all systems have. The sender tries them in this order.
-    pub(super) const COMMON: [Self; 4] =
-        [Self::OneTopic, Self::ManySubscribers, Self::ManyTopics, Self::OneWay];
+    pub(super) const COMMON: [Self; 6] = [
+        Self::OneTopic,
+        Self::ManySubscribers,
+        Self::ManyPatterns,
+        Self::OnePattern,
+        Self::ManyTopics,
+        Self::OneWay,
+    ];
 
     pub(super) const fn receivers(self) -> usize {
         match self {
@@ -52,15 +64,30 @@ impl Flow {
         if matches!(self, Self::ManySubscribers) { 100 } else { 1 }
     }
 
-    /// The names of the topics, or of the mailbox.
-    pub(super) fn names(self) -> impl Iterator<Item = String> {
-        let topics = if self == Self::ManyTopics { 1_000 } else { 1 };
-        (0..topics).map(move |topic| format!("row{}-topic{topic}", self as u8))
+    pub(super) const fn has_patterns(self) -> bool {
+        matches!(self, Self::OnePattern | Self::ManyPatterns)
     }
 
-    /// The name of each topic, once for each of its subscribers on a receiver.
-    pub(super) fn subscriptions(self) -> impl Iterator<Item = String> {
-        self.names().flat_map(move |name| (0..self.subscribers()).map(move |_| name.clone()))
+    /// The names of the topics, or of the mailbox. Those that patterns match have levels.
+    pub(super) fn names(self) -> impl Iterator<Item = String> {
+        let row = self as u8;
+        let topics = if matches!(self, Self::ManyTopics | Self::OnePattern) { 1_000 } else { 1 };
+        (0..topics).map(move |topic| match self {
+            Self::OnePattern => format!("row{row}/{topic}/heat"),
+            Self::ManyPatterns => format!("row{row}/999/heat"),
+            _ => format!("row{row}-topic{topic}"),
+        })
+    }
+
+    /// The name of each topic, once for each of its subscribers on a receiver. Or the patterns, in which `any`
+    /// matches one level.
+    pub(super) fn subscriptions(self, any: char) -> Vec<String> {
+        let row = self as u8;
+        match self {
+            Self::OnePattern => vec![format!("row{row}/{any}/heat")],
+            Self::ManyPatterns => (0..1_000).map(|it| format!("row{row}/{it}/{any}")).collect(),
+            _ => self.names().flat_map(|name| vec![name; self.subscribers() as usize]).collect(),
+        }
     }
 }
 

@@ -48,6 +48,10 @@ enum Work {
     ManyTopics,
     /// The same by one topic with many subscribers on each receiver.
     ManySubscribers,
+    /// The same by many topics in turn, which match one pattern.
+    OnePattern,
+    /// The same by one topic, which matches one of many patterns.
+    ManyPatterns,
 }
 
 impl Work {
@@ -59,6 +63,8 @@ impl Work {
             Self::AllSend => "all five send",
             Self::ManyTopics => "1,000 topics",
             Self::ManySubscribers => "100 subscribers",
+            Self::OnePattern => "one pattern",
+            Self::ManyPatterns => "1,000 patterns",
         }
     }
 }
@@ -71,6 +77,8 @@ impl From<Flow> for Work {
             Flow::AllSend => Self::AllSend,
             Flow::ManyTopics => Self::ManyTopics,
             Flow::ManySubscribers => Self::ManySubscribers,
+            Flow::OnePattern => Self::OnePattern,
+            Flow::ManyPatterns => Self::ManyPatterns,
         }
     }
 }

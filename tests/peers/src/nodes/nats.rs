@@ -98,14 +98,19 @@ pub(super) async fn receive(
 }
 
 async fn subscribe(client: &Client, flow: Flow, counter: &'static Counter) {
-    for name in flow.subscriptions() {
-        let mut subscriber = client.subscribe(name).await.expect("connected");
+    for name in flow.subscriptions('*') {
+        let mut subscriber = client.subscribe(subject(&name)).await.expect("connected");
         tokio::spawn(async move {
             while let Some(message) = subscriber.next().await {
                 counter.on_message(message.payload.len());
             }
         });
     }
+}
+
+/// NATS separates levels by dots.
+fn subject(name: &str) -> String {
+    name.replace('/', ".")
 }
 
 fn bursts(client: &'static Client) -> Bursts {
@@ -122,7 +127,9 @@ async fn connect(address: &str) -> &'static Client {
 }
 
 async fn publications(sender: &'static Client, flow: Flow, counters: &'static [Counter]) -> Load {
-    let next = round_robin(flow.names().map(|name| &*name.leak()).collect::<Vec<&'static str>>());
+    let next = round_robin(
+        flow.names().map(|name| &*subject(&name).leak()).collect::<Vec<&'static str>>(),
+    );
     let publish = move || async move {
         let sent = sender.publish(Subject::from_static(next()), Bytes::from_static(PAYLOAD));
         sent.await.expect("connected");

@@ -61,11 +61,12 @@ pub(super) async fn receive(
     let server = node.spawn(echo).await.expect("the node runs");
     node.register_process(echo_name(), server).await.expect("a free name");
     for (flow, counter) in flows {
-        for name in flow.subscriptions() {
+        for name in flow.subscriptions('+') {
             match flow {
                 Flow::OneWay | Flow::Sends => count_messages(node, &name, counter),
                 Flow::Broadcasts => count_broadcasts(node, HANDLER, counter),
                 Flow::AllSend => count_broadcasts(node, ALL_SEND, counter),
+                _ if flow.has_patterns() => count_matches(node, &name, counter).await,
                 _ => count_publications(node, &name, counter).await,
             }
         }
@@ -147,6 +148,19 @@ async fn count_publications(node: &Node, name: &str, counter: &'static Counter) 
         while let Some(event) = subscriber.recv().await {
             if let TopicEvent::Message(message) = event {
                 counter.on_message(size_of_val(&message));
+            }
+        }
+    });
+}
+
+async fn count_matches(node: &Node, text: &str, counter: &'static Counter) {
+    let pattern = node.pattern(text).await.expect("a pattern");
+    let subscriber = pattern.subscribe_with(WhenFull::Wait, SpawnOptions::default());
+    let mut subscriber = subscriber.await.expect("confirmed");
+    tokio::spawn(async move {
+        while let Some(event) = subscriber.recv().await {
+            if let TopicEvent::Message(message) = event {
+                counter.on_message(message.payload().len());
             }
         }
     });

@@ -53,11 +53,15 @@ pub(super) async fn receive(
 }
 
 async fn subscribe(session: &Session, flow: Flow, counter: &'static Counter) {
-    for key in flow.subscriptions() {
+    for key in flow.subscriptions('*') {
         let subscriber = session.declare_subscriber(key);
         let subscriber =
             subscriber.callback(move |sample| counter.on_message(sample.payload().len()));
         subscriber.background().await.expect("declared");
+    }
+    // Without this, Zenoh compares each message with every subscriber of the session.
+    for key in flow.names().filter(|_| flow.has_patterns()) {
+        keep(session.declare_keyexpr(key).await.expect("declared"));
     }
 }
 
