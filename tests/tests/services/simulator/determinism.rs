@@ -405,8 +405,10 @@ async fn services(task: &Task) -> Outcome {
         async {
             let topic = node.pubsub().topic::<u8>("all").await?;
             let mut subscriber = timeout(SECOND, topic.subscribe()).await??;
+            let mut matches = timeout(SECOND, node.pattern("+").await?.subscribe()).await??;
             timeout(SECOND, topic.publish(&7)).await??;
-            Outcome::Ok((timeout(SECOND, subscriber.recv()).await, node.topic_counts()))
+            let matched = (timeout(SECOND, matches.recv()).await, topic.has_subscribers());
+            Outcome::Ok((timeout(SECOND, subscriber.recv()).await, matched, node.topic_counts()))
         }.await;
         (node.overview().await.mailboxes.processes, node.overview_on(task.peer, SECOND).await.err());
         node.register_in_cluster("one", me.id()).await;
