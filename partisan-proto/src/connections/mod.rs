@@ -17,6 +17,48 @@
 //! carries the last epoch that its sender shared with the peer. From it, the peer can tell a dial
 //! that raced with the current session from a redial after the sender lost that session.
 //!
+//! # Failure detection
+//!
+//! A node pings a peer whose connection has gone quiet, and ends the session after
+//! `idle_timeout + max_attempts × ping_timeout` of `connections.keep_alive`. By default, the peer is suspected after
+//! 4.5 to 5.25 s of silence. Up and down events for a peer strictly alternate.
+//!
+//! To save traffic in a full mesh of more than nine nodes, only four of a node's peers, its *watchers*, ping it at this
+//! rate. The others ping it less often.
+//!
+//! | Failure | Detection time with the defaults |
+//! |---|---|
+//! | A node hangs, loses power or is partitioned | 7.5 s on the side that dialed, 8.25 s on the other |
+//! | Nodes go silent in a mesh of more than nine | 10 s on all nodes, because the watchers alert the others |
+//! | In such a mesh, one link fails between nodes that do not watch each other | Up to 41 s |
+//! | The peer of an unused session on demand goes silent | Up to 41 s, or 8.25 s after a message, call, monitor or link begins to use the session |
+//! | One lane of an application channel is stuck | 72 s. The lane is redialed, the session continues, and the node warns. |
+//!
+//! # Sessions on demand
+//!
+//! A [session on demand](crate::config::OnDemandConfig) closes after `on_demand.idle` without traffic, and only when
+//! both nodes agree, so no message is lost. A monitor, link, call or stream keeps it open. At `on_demand.max_sessions`,
+//! each new session must first replace an idle one.
+//!
+//! A keyed call that must open a session takes 8 to 12 round trips, by the count of its steps in
+//! `services/keyed/requests/hedge.rs`. It takes more with TLS, an address lookup or a moving shard.
+//!
+//! # Distant peers
+//!
+//! A node has one estimate of the round trip for all peers, from which groups, topics and keyed servers derive their
+//! internal timeouts. Each timeout has its own maximum, between 1 and 12 s. Below a round trip of 25 ms, they hardly
+//! change.
+//!
+//! - If half of the nodes are 80 ms away, `subscribe` waits up to 3.9 s for a near node that hangs, instead of 0.7 s.
+//!   With longer round trips, that wait can reach 12 s.
+//! - A node's first subscription to a topic waits one round trip for the farthest node that uses topics. Its first
+//!   publication waits for the farthest connected node too.
+//! - A single node that is several times farther away than all others can be skipped, because the timeouts follow the
+//!   near ones. `subscribe` may return before that node knows of the subscription. A first publication may miss it if
+//!   the two are not directly connected, or are still dialing each other. Its subscribers then get a `Gap`.
+//!
+//! In an idle mesh, each pair of nodes exchanges about 8 bytes per second, plus the headers of TCP and TLS.
+//!
 //! # The machines
 //!
 //! | Machine | Owns | Uses |

@@ -16,7 +16,11 @@
 //!
 //! A node joins each address of a host name in its `join` setting, until that address first
 //! succeeds or belongs to a member. A node that is removed also gives up the entries of `join` that
-//! it has not reached.
+//! it has not reached. A failed join is retried with a backoff of up to 30 s, by default.
+//!
+//! The [first join](crate::Node::is_joining) begins at the node's first contact, discovery or stored member. It delays
+//! publications, subscriptions, broadcasts, messages to groups, reads of groups and cluster names, and registrations
+//! of names.
 //!
 //! A node whose contacts all have another cluster name, secret or manager warns, and is not ready.
 //! Another manager shows only after the handshake, so the node is ready for one round trip, once.
@@ -27,7 +31,7 @@
 //!
 //! Discovery stops when its node leaves, or is removed while it runs. The node then warns, and
 //! needs attention until it has a peer. A node that was removed while it was down joins again when
-//! it starts.
+//! it starts. To resume discovery, restart the node or call `discover` again.
 //!
 //! A node that left or was removed is not added again, even by the discovery of a member that
 //! starts later. It can rejoin on its own initiative. `node.join` brings it back, and so does an
@@ -53,8 +57,9 @@
 //!
 //! # Joins under a partial view
 //!
-//! Under HyParView and SCAMP, a node sorts its contacts into a ring. Its *successor* is the first
-//! reachable contact after its own address.
+//! Under HyParView and SCAMP, each join changes the views of several nodes, so a node does not join every contact. It
+//! sorts its contacts into a ring. Its *successor* is the first reachable contact after its own address. As each node
+//! joins the next one, all end up in one cluster.
 //!
 //! | Source of contacts | A node joins | Does a split overlay merge? |
 //! |---|---|---|
@@ -102,6 +107,8 @@
 //! link moves no shard. A silent peer is declared dead. Leases are not affected, because a quorum
 //! must not shrink when voters seem dead.
 //!
+//! Under a partial view, a suspected node has two seconds to answer, or five at a one-way latency of 150 ms.
+//!
 //! # Running your own manager
 //!
 //! To run and test your manager, write two functions: `create` builds the manager from
@@ -146,7 +153,8 @@
 //! s if their connections were being reset. A member that stays dead costs each peer about 13 dials
 //! a minute, until it is removed or forgotten. A node keeps dialing at least the last 16 members that
 //! it has forgotten, after two days only once an hour. It also keeps the last 16 to which its own
-//! contacts have led, and dials those once a minute.
+//! contacts have led, and dials those once a minute. If such a member is gone for good, end those frequent dials by
+//! calling `remove` on each node that has joined through it.
 //!
 //! # Clients of a star
 //!

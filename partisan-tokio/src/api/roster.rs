@@ -23,10 +23,12 @@ pub struct RosterEvents(Process);
 /// # The roster
 impl Node {
     /// Lists all live nodes that have the setting `config.roster` on, this one included, sorted by
-    /// name. It works under every overlay, and causes no network traffic.
+    /// name. It works under every overlay, and causes no network traffic. `partisan ctl roster` prints the same list,
+    /// and an `Endpoint` has `roster` and `roster_events` too.
     ///
-    /// The list is eventually consistent. The first read of a node that is still joining waits for
-    /// its cluster, for at most 3 s (4.5 s on slow links).
+    /// The list is eventually consistent. The first read waits for
+    /// [the first join](crate::manual::membership#the-first-join), and then up to 3 s for the entries (4.5 s on slow
+    /// links).
     ///
     /// ```
     /// use partisan_tokio::{Node, Settings};
@@ -44,6 +46,22 @@ impl Node {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Late and false reports
+    ///
+    /// The manual has the usual [time to notice a departure](crate::manual::membership#time-to-notice-a-departure).
+    /// These cases differ:
+    ///
+    /// - A node without any peer lists only itself, and reports the others as `Failed`. It does so 15 s after its last
+    ///   session has closed, or 10 s after that session's ping timeout. When it reconnects, the others are not declared
+    ///   dead on its word alone: they first get time to prove that they are alive.
+    /// - That includes the clients of a star whose only server is down. Their reconnect backoff counts toward the
+    ///   timeout, so the report can come after a shorter outage, when the server is already back.
+    /// - For 30 s after its start (the manager's `retry_most`), a server does not suspect the clients that have not
+    ///   dialed it yet, because they may still be in their reconnect backoff. So a dead client can stay listed for up
+    ///   to 50 s after that start.
+    /// - News of a node must cross the whole overlay before a timeout. In a static chain of 28 nodes, the roster
+    ///   reports healthy nodes as failed, while a chain of 11 is safe. Add links to shorten a long chain.
     ///
     /// # Errors
     /// [`GroupError::RosterOff`], or another [`GroupError`] if the node is stopping.
@@ -95,7 +113,7 @@ impl Node {
 
 impl RosterEvents {
     /// The next event. Returns `None` once the node has stopped, or its shutdown
-    /// [has begun to stop processes](crate::manual::shutdown#supervised-children-at-a-shutdown).
+    /// [has begun to stop processes](crate::manual::shutdown#when-a-node-stops).
     ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no event is lost.

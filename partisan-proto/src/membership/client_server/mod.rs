@@ -43,6 +43,19 @@
 //! A client that uses groups or topics is notified of each node that starts or stops using them.
 //! While idle, it compares only a hash of the directory with its servers. It sees the group members
 //! of a dead node leave half a second later than a server does.
+//!
+//! The application sees a `NodeUp` and a `NodeDown` whenever a client changes servers.
+//!
+//! Clients choose their servers by a hash, not by distance. With one server in each of three regions, the default of
+//! two servers leaves about a third of the clients with distant servers only.
+//!
+//! # Costs
+//!
+//! A client that uses groups or topics replicates the directory, so its memory grows with the number of nodes that use
+//! them. It gets the whole directory each time it starts. Its idle traffic stays constant if the servers replicate the
+//! directory too.
+//!
+//! A server needs tens of kilobytes for each client, and a join costs it more CPU time the more clients it has.
 
 mod attach;
 mod balance;

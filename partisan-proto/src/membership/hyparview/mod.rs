@@ -25,6 +25,12 @@
 //! No node knows the whole cluster. [`Manager::members`] and the membership notifications cover
 //! only this node and its neighbors. [`Manager::views`] also returns the passive view.
 //!
+//! # The shuffle interval
+//!
+//! Shuffles make up most of the idle traffic, so a longer `shuffle_interval` saves bandwidth. In return, the nodes in
+//! the passive view are more often dead when they are needed. A few nodes that have split off also take longer to
+//! search for the rest: six times as long with 60 s as with the default 10 s.
+//!
 //! # The machines
 //!
 //! The modules above are the handlers of [`HyParView`]. They connect these machines, none of which
