@@ -150,10 +150,15 @@ impl Node {
     ///
     /// This applies backpressure: it waits while the send queue or the receiver's mailbox is full,
     /// and while the lane reconnects. [`SendOptions::deadline`] limits the wait. When this returns,
-    /// the message is queued; the sender does not learn whether it arrives.
+    /// the message is queued; the sender does not learn whether it arrives. A graceful shutdown still sends it.
     ///
     /// The message is serialized with postcard. The receiver reads it with
     /// [`Message::decode`](crate::Message::decode).
+    ///
+    /// Postcard encodes and decodes a `Vec<u8>` byte by byte, which costs far more than a copy. For large data in a
+    /// message, call or publication, use `bytes::Bytes` with that crate's feature `serde`, or mark the field with
+    /// `#[serde(with = "serde_bytes")]`. Both are copied in one piece, and postcard gives them the same bytes as a
+    /// `Vec<u8>`, so you can switch in a rolling upgrade.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -165,6 +170,15 @@ impl Node {
     /// # Errors
     /// [`SendError`]. `QueueFull` and `LaneDown` occur only when a deadline expires, because this
     /// otherwise waits for those conditions to clear.
+    ///
+    /// | Situation | Result |
+    /// |---|---|
+    /// | The send queue or the receiver's mailbox is full. | `send` waits, and `try_send` fails with `QueueFull`. |
+    /// | The lane or a session on demand is being dialed. | `send` waits, and `try_send` fails with `LaneDown`. |
+    /// | The receiver is disconnected or unknown. | Both fail at once with `NotYetConnected`, `Disconnected` or `UnknownNode`. With sessions on demand, a failed dial gives `Unreachable`. |
+    /// | The peer lacks the channel. | The message uses `default`. If `channel_fallback` is off or `default` is missing too, both fail with `NoSuchChannel`. |
+    /// | The message exceeds the peer's size limit. | Both fail with `PayloadTooLarge`. |
+    /// | The destination name is not registered. | The receiver drops the message and counts it. |
     pub async fn send<T: Serialize + ?Sized + Sync>(
         &self,
         to: impl Into<Recipient>,

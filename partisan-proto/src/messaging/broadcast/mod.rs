@@ -52,6 +52,15 @@
 //! own. A burst travels as one batch between tokio nodes, while subscribers, interposers and all
 //! other nodes still see single messages.
 //!
+//! # Regions
+//!
+//! A rare sender uses the shared tree, which can lead through another region. With `broadcast.own_trees = "always"`,
+//! its broadcasts reach its own region directly from the third one on. With 80 ms between regions, near nodes then wait
+//! 1 ms instead of 160 ms. The tree lasts for `idle_timeout` after a broadcast.
+//!
+//! Under HyParView with X-BOT, nodes swap distant neighbors for near ones within minutes, so fewer copies cross between
+//! regions.
+//!
 //! # Slow receivers
 //!
 //! A node keeps each broadcast until all its neighbors have acknowledged it, and accepts only as
@@ -72,6 +81,9 @@
 //! counts 256 bytes extra. If a node sends both bulk data and urgent messages, publish the urgent
 //! ones to a topic, or subscribe to the bulk data with `Overflow::DropOldest`.
 //!
+//! Senders wait again for a skipped neighbor once it has caught up or its link is fast, and for a skipped subscriber or
+//! store once it takes a message.
+//!
 //! A skipped receiver still gets what it can take, and all that its neighbors' caches hold when it
 //! catches up. The nodes behind a skipped neighbor lose nothing if another path reaches them. If
 //! all links of a node are slow, its own uplink may be the cause, so they need only reach the
@@ -83,12 +95,17 @@
 //! A node fetches each sender's backlog from one neighbor at a time (`repair/fetch.rs`), which sends it within
 //! a congestion window (`flow/fetch_window.rs`). On a fast link, the window needs five round trips for 5 MB.
 //!
+//! The window starts at 16 KiB, and grows only while the round trip does not, so other traffic on the link is not held
+//! up. If the replies stop, or stay slower than `min_link_rate` for a second, the node cancels its request and asks the
+//! next neighbor, which it gives twice as long. A change costs at most one window of duplicates, so a slow link carries
+//! a backlog about once for each node behind it.
+//!
 //! A dead neighbor costs one timeout. If it has said that a large message is in transit, the node waits until
 //! the connection closes, for at most a quarter of `cache.age`.
 //!
 //! A requested backlog outlasts `cache.age` until the node has made no progress for that long, or has fallen
 //! another 1 MiB behind (`flow/holds.rs`). A sender also lets more than 1 MiB of its own backlog expire while
-//! it is waiting for a slow receiver.
+//! it is waiting for a slow receiver. Newer broadcasts that fill the cache evict a backlog in any case.
 //!
 //! # Losses
 //!
@@ -140,6 +157,9 @@
 //! raise `cache.bytes` for many fast senders on long links.
 //!
 //! # Application stores
+//!
+//! A store gets the broadcasts of all other nodes. If it misses any, the node reports `Notification::BroadcastsMissed`
+//! and starts anti-entropy. The node retries a merge that fails or times out, for about `cache.age` (120 s).
 //!
 //! For a store that is skipped, the node keeps the newest broadcasts that fit into a cache, and
 //! reports the others.

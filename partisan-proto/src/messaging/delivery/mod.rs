@@ -27,6 +27,11 @@
 //! s. A message is not retransmitted while its lane is still carrying the backlog ahead of it
 //! (`progress`), but it can expire there.
 //!
+//! Each receiving node has a share of the unacknowledged messages. A lone receiver gets 65,536 messages or 64 MiB by
+//! default, and each full share halves the capacity for the rest. Beyond its share, a send waits, which does not count
+//! toward `expire_after`. It fails with `TooManyOutstanding` or `TooManyOutstandingBytes` if that node is down, or if
+//! the wait itself lasts that long. If the message sets `expires`, that time covers both the wait and the delivery.
+//!
 //! # Causal order
 //!
 //! Causal messages are acknowledged too. Messages with the same label and receiver are delivered in
@@ -91,6 +96,22 @@
 //! that is too large for a node on its path fails immediately ([`CommandError::RelayTooLarge`]).
 //! Messages of monotonic channels cannot be relayed. Neither can causal ones, because the sender must
 //! know the receiver's incarnation.
+//!
+//! Up to `delivery.relay_window` (64) such messages are in flight to one node, and they adapt to a slow link on their
+//! path:
+//!
+//! - A message is retransmitted after `delivery.retransmit_most` (30 s) even if no probe was answered. Ordered messages
+//!   that wait at the receiver for a lost one may be retransmitted with it.
+//! - Each channel has a congestion window, which applies once a message is missing. At first it limits only
+//!   retransmissions, beginning at 128 KiB and doubling with each round trip.
+//! - The window limits new messages too if a relay reports a drop while more than 1 MiB of that channel is in flight.
+//!   From then on, each drop halves the window, down to 128 KiB, and each round trip grows it by a quarter. So on a
+//!   long path, one overflow of a relay's queue can delay a stream of several MB/s by about ten round trips.
+//! - The window grows beyond 1 MiB only while acknowledgments arrive within half of `delivery.retransmit_after`, or
+//!   their delay shows that less than 512 KiB wait in queues. So it fills a long path, and does not keep overflowing a
+//!   slow one.
+//! - A message that exceeds the window still goes. One of up to 4 KiB need not wait for the window, and its loss does
+//!   not count as an overflow.
 //!
 //! # VM snapshots and clock changes
 //!

@@ -70,7 +70,8 @@ impl StreamListener {
     }
 
     /// Sets the flow control window for streams accepted from now on. The default of 1 MiB allows
-    /// 20 MiB/s at a round-trip time of 50 ms.
+    /// 20 MiB/s at a round-trip time of 50 ms. The maximum is 64 MiB, which helps only if the OS allows such TCP
+    /// buffers.
     ///
     /// ```
     /// # use partisan_tokio::messaging::StreamWindow;
@@ -86,7 +87,7 @@ impl StreamListener {
     }
 
     /// The next stream. Returns `None` once the node has stopped, or its shutdown
-    /// [has begun to stop processes](crate::manual::shutdown#supervised-children-at-a-shutdown).
+    /// [has begun to stop processes](crate::manual::shutdown#when-a-node-stops).
     ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no stream is lost.

@@ -64,6 +64,8 @@ impl Node {
     /// A stream has no size limit. The receiver applies backpressure: its
     /// [window](super::StreamListener::set_window) bounds the unread data, to 1 MiB by default.
     ///
+    /// Actors use `OutgoingStream` and `IncomingStream` from [`partisan_proto::processes::streams`] instead.
+    ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
     /// ```
