@@ -197,6 +197,7 @@ impl<P: Protocol> Keyed<P> {
     ///
     /// # Cancel safety
     /// If the future is dropped, the request may still be executed until its timeout.
+    /// If the call is still queued, the node removes it within 0.1 s.
     ///
     /// # Errors
     /// [`KeyedError`], which says whether the request [may have run](KeyedError::may_have_run).

@@ -198,6 +198,21 @@
 //!
 //! A first call that is still on a slow link keeps an idle server running. A later call that misses
 //! the server is sent again.
+//!
+//! # Stopping servers
+//!
+//! A stopping server first finishes the requests whose callers still wait. That includes requests that it has stored to
+//! reply later, or has passed to another process. [`Activation::stop_cause`] tells its `terminate` why it is stopping.
+//! A process that the server has linked ends with it. If a server is killed, the next one does not wait for its writes.
+//!
+//! A drained node still makes calls and votes. In a shutdown, the node's other processes run for as long as its keyed
+//! servers keep serving or exiting, but by default at most 12 s.
+//!
+//! # Crash loops
+//!
+//! If the servers of a key keep crashing before their first request, for example in a timer, then from the second such
+//! crash in a row the next start waits for [`START_PAUSE`]. Requests keep waiting, and one that times out gets
+//! [`KeyedError::Start`] with the panic. A handled request or a minute without such a crash clears the count.
 
 mod activation;
 mod activity;
@@ -341,6 +356,9 @@ pub struct Activation {
     /// The fencing token. It is greater than the tokens of all earlier activations of this key, and
     /// less than 2⁶³. Pass it with each write, and let the database reject a lower token than it
     /// has seen for this key.
+    ///
+    /// Compare it as a 64-bit integer, or as zero-padded text. It exceeds 2⁵³, so a store that reads numbers as
+    /// doubles, such as a script in Redis, sees successive tokens as equal.
     pub fence: u64,
     activity: Arc<Activity>,
 }
@@ -493,6 +511,8 @@ impl KeyedOptions {
     /// another server.
     ///
     /// By default there is no limit, and such a handler is only [reported](crate::processes::behaviour::Report::KeyHangs).
+    ///
+    /// The limit cannot end a handler that blocks its thread instead of awaiting.
     #[must_use]
     pub const fn hang_limit(mut self, limit: Duration) -> Self {
         self.hang_limit = Some(limit);

@@ -298,6 +298,7 @@ impl AsyncContext {
 
     /// Like [`AsyncContext::set_timer`], but a keyed server may be stopped as idle before the timer
     /// fires. Use it for recurring work, such as a periodic save.
+    /// It does not keep the server running, however slow its handler is.
     pub fn set_background_timer(&self, name: &str, after: Duration) {
         self.change_timer(name, Some(Due::InBackground(after)));
     }
