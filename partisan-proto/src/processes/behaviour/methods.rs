@@ -15,6 +15,35 @@
 //! `partisan_tokio::manual::interfaces` has examples and the rules for upgrades. Applications
 //! seldom name the traits of this module.
 //!
+//! Without tokio, enable the features `cbor` and `std` of this crate.
+//!
+//! # Clients
+//!
+//! | The client of | Outcome of a method that returns `R` |
+//! |---|---|
+//! | a keyed server on tokio | `Result<R, KeyedError>` |
+//! | a named server, or any member of a group, on tokio | `Result<R, RequestError>` |
+//! | a `TestServer` | `R` |
+//! | a keyed server or a group in an `Endpoint` | `Result<R, ServiceError>`, from `take_outcome` |
+//!
+//! In an `Endpoint`, call a group with `endpoint.request(now, group.any::<DeviceProtocol>().client().battery())`.
+//!
+//! On tokio, the client of a key is an owned `KeyClient<DeviceProtocol>`, which you can store, clone and pass to
+//! `tokio::spawn`. The client of a named server borrows its `ServerHandle`, and the client of a group borrows its
+//! `AnyMember`. For these, store the handle, and call `.client()` each time.
+//!
+//! # Encoding
+//!
+//! The generated enums work wherever a message does, for example in `Keyed::fake`, `ServerRef::call` and
+//! `AsyncContext::call`. They are self-describing: the call `heartbeat(80)` is encoded as the CBOR value
+//! `["dyn Device", {"heartbeat": {"battery": 80}}]`. The exact bytes are in `tests/vectors/interfaces.txt`. Within one
+//! program, arguments are still positional, so if you reorder them in the trait, reorder them in the `impl` and the
+//! callers too.
+//!
+//! An argument or a result that is a `Vec<u8>` or a `Bytes` travels as a byte string, also within `Option`, `Vec` and
+//! the `Ok` of a `Result`. Spell out the type in the trait, because the macro does not see through an alias. In the
+//! trait, an argument also takes `#[serde(with = "..")]` and `#[serde(default)]`.
+//!
 //! # Adding `serde_bytes` to a field
 //!
 //! You can add `#[serde(with = "serde_bytes")]` to a `Vec<u8>` field in a rolling upgrade, unless
@@ -34,6 +63,9 @@
 //! A refused call has not run. The caller gets `Incompatible`, with a reason such as
 //! ``"`Device` has no method `reboot`"`` or ``"`Device.heartbeat.battery` is missing"``.
 //! The host logs that reason as `incompatible_call`, without argument values.
+//!
+//! If a member of a group refuses a call through `group.any()`, the caller tries the other members before it fails. In
+//! an `Endpoint`, read the reason for that failure from `Failure::incompatibility`.
 //!
 //! If the caller cannot decode a return value, the method has already run. The call fails with
 //! `KeyedError::Decode` or `RequestError::IncompatibleReply`, which names the mismatched field.
