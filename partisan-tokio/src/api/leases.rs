@@ -229,7 +229,15 @@ impl Leases {
     /// This method is cancel safe. If the future is dropped, it leaves no lease behind.
     ///
     /// # Errors
-    /// [`LeaseError`].
+    /// This does not wait for a lease to become free. It fails with:
+    /// - [`LeaseError::Taken`] if another process holds the lease.
+    /// - [`LeaseError::Unavailable`] if there is no quorum, because too few voters reply or they have only just
+    ///   started. Retry after a delay.
+    /// - [`LeaseError::OtherOptions`] if this node's options conflict with those of another node.
+    /// - [`LeaseError::NotHere`] if `process` runs on another node, and [`LeaseError::Ended`] if it has exited.
+    /// - [`LeaseError::Full`] if the local processes hold 65,536 leases, or as many requests wait.
+    /// - [`LeaseError::Name`] if `name` is not a valid process name.
+    /// - [`LeaseError::Request`] if the lease server does not reply, or this node has stopped.
     pub async fn hold(&self, name: &str, process: ProcessId) -> Result<Lease, LeaseError> {
         // Detect any earlier system suspend now. Detected after the request, it would invalidate
         // the request's votes.
@@ -249,7 +257,7 @@ impl Leases {
     /// follow virtual time.
     ///
     /// # Errors
-    /// [`LeaseError`].
+    /// As [`Leases::hold`].
     pub async fn acquire(&self, name: &str, process: ProcessId) -> Result<Instant, LeaseError> {
         let request = self.client.hold(name, process);
         let guard = WithdrawOnDrop::new(&self.node, &request);
@@ -331,6 +339,7 @@ impl Lease {
     /// Gets a fencing token, which is greater than all tokens of earlier holders of this lease and
     /// all earlier tokens of this holder. Pass it with each write, and have the database reject a
     /// token lower than one it has seen. Each call takes two round trips to the voters.
+    /// The token is below 2⁴³.
     ///
     /// # Errors
     /// [`LeaseError::Ended`]; [`LeaseError::Unavailable`] if the lease is lost, or too few voters

@@ -89,6 +89,9 @@
 //! - A node loses its leases when it is cut off from the voters for some seconds.
 //! - Votes are not relayed. Outside a full mesh, holders reach the voters by sessions on demand.
 //! - A node runs one lease server. Of two, it keeps the one named [`LEASE_SERVER`] or else the first, and kills the other.
+//! - A node also kills its holders if its lease server ends. It counts each lost lease in `leases_lost`.
+//! - The processes of a node hold at most [`MAX_LEASES`] leases, and one more fails with [`LeaseReply::Full`]. A voter
+//!   gives at most [`MAX_VOTES`] votes, and further requests fail with [`LeaseReply::Unavailable`].
 //!
 //! # Fencing tokens and restarts
 //!
@@ -131,6 +134,10 @@
 //! - A node with both options uses the shorter length as a holder, and the longer one as a voter.
 //! - A node with both options propagates the highest fencing token to all voters when it starts, and again
 //!   whenever a node at another stage of the change disconnects.
+//! - A new voter is ready without waiting for other voters. Any other node with both options is ready only after it has
+//!   reached a quorum and every added voter, so a misspelled name stops the rollout.
+//! - One lease length after the first rollout, the new voters have the highest fencing token, provided that every node
+//!   has both options and is healthy.
 //!
 //! Connected lease servers compare their options. A node is *contradicted* if peers with incompatible options
 //! have a quorum of their own, and so could elect a second holder. A single misconfigured node never contradicts a
@@ -192,7 +199,8 @@
 //!
 //! # How a conflict is reported
 //!
-//! The log and `Node::health` name both sides:
+//! A node logs each change of its [`LeaseStatus`], and emits `Notification::Leases`. In a conflict, the log and
+//! `Node::health` name both sides:
 //!
 //! ```text
 //! n3@h3 has the length 60s, but n0@h0 and 2 more have the length 10s; this node holds no lease until that ends. Give all nodes the same `LeaseOptions`, and change them only with `LeaseOptions::previous`
