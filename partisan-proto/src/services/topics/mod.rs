@@ -79,6 +79,8 @@
 //!   later publications of those nodes arrive. It returns at once if the local node already has the
 //!   topic. It waits at most [`NODE_PATIENCE`] for a node. A node that has published and confirms
 //!   later causes a gap.
+//! - A subscription ends when its process exits, its node stops or the topic server is killed. A subscribed process
+//!   that is still alive then gets [`TopicEvent::Ended`].
 //! - Outside a full mesh a new server first searches for the others, which delays its first
 //!   requests by 0.2 s. Requests also wait up to [`NODE_PATIENCE`] for the local group server to list the
 //!   topic servers. Publications wait as long for a listed server that is silent. Both timeouts
@@ -103,6 +105,21 @@
 //! if the node already has the topic. In a full mesh, a node's first use of topics waits up to 0.7
 //! s for the members that it is still dialing.
 //!
+//! **Announcements.** A node announces its subscriptions in batches of up to 32 KiB. If a batch is not confirmed in
+//! time, the node repeats only its first 512 bytes, and sends the rest again only if the answer shows that the batch
+//! was lost. A slow link therefore delays subscriptions, but does not multiply their traffic.
+//!
+//! If several nodes miss a batch, the subscriber's node floods it once, which gets around a relay that hangs. A relay
+//! that is slower than the others, or pauses, looks the same, so that one batch can cost about twice the bytes. If the
+//! missed batch exceeds 2 KiB, the node does not flood it while its batches are slow to be confirmed, or while more
+//! than one batch waits. It also floods the rest of such a batch only after an answer, which the hung relay can drop.
+//! In these cases, its subscriptions may have to wait until a hung relay is declared dead.
+//!
+//! **Full mailboxes.** A full subscriber with [`WhenFull::Wait`] applies backpressure until it reads, unsubscribes or
+//! exits. Meanwhile even new subscribers of the topic on that node get no messages. If several topics wait for one
+//! mailbox, they are woken in the order in which they began to wait. Their messages can arrive in another order,
+//! because a topic that retries on its timer or has not waited can take the room first.
+//!
 //! **Progress.** A subscribing node makes progress whenever bytes are written to the connection to
 //! it, or it acknowledges another 16 KiB of a topic. Actors and endpoints publish through the topic
 //! server, which keeps up to 2 MiB in flight and counts only the acknowledgments. Messages that it
@@ -124,6 +141,7 @@
 //!
 //! There is no gap, and so a loss can go unreported, if a node that was never reached under a
 //! partial view restarts without stored state, or stops again before it can say whether it ran before.
+//! The same holds if the publisher's node goes away before the first contact, and never comes back.
 //!
 //! **Gaps after a graceful shutdown.** Subscribers get a gap, as after a crash, if the goodbye is
 //! lost or more than one second late, or if more than 16,384 topics have unacknowledged messages
@@ -156,6 +174,10 @@
 //! for 5 s and publishers skip that node. A leave or a graceful shutdown waits for the buffer until
 //! publishers skip the node, and while its copies are being sent, within the process
 //! grace period. With a grace period under 1.7 s, nothing is buffered.
+//! Copies for a subscriber with `WhenFull::Wait` are never buffered.
+//!
+//! Publishers are this careful with a relayed node because each copy for a dead node would flood the overlay. A pause
+//! means that they have been idle for a second, or that the overlay has dropped their session with that node.
 //!
 //! Later copies for a node wait until its forwarders have confirmed the buffered ones, or have ended.
 //! The wait also ends when no node has confirmed anything for 0.7 s, plus 0.1 to 0.8 s for each buffer
@@ -243,6 +265,13 @@
 //! # Joins
 //!
 //! A node that joins normally causes no gap.
+//!
+//! # From actors and endpoints
+//!
+//! An actor sends a [`TopicCall`] to the server that [`TopicServer::on`] returns. To subscribe to a pattern, it passes
+//! a [`TopicName::pattern`], and decodes the events with [`TopicMessage::read`]. [`TopicCall::HasSubscribers`] asks for
+//! subscribers. The topic server must already run, so first open any topic on tokio, or make any request about one in
+//! an `Endpoint`. An `Endpoint` has [typed requests](crate::processes::client).
 
 mod absent;
 mod aggregation;

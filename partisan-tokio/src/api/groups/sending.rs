@@ -66,6 +66,7 @@ impl Group {
     /// Sends a message to the members whose mailboxes have capacity, and reports which members were
     /// skipped. It waits for each node's receipt until the deadline in `options`, or 5 s if there
     /// is none. The message may overtake an earlier [`Group::send`].
+    /// Collecting the receipts costs a round trip.
     ///
     /// # Errors
     /// As [`Group::send_with`]; [`GroupError::Start`] if the node is at its process limit.
