@@ -16,6 +16,9 @@
 //! take effect in FIFO order. A monitor uses the lane in its options; links and exit signals use
 //! the default channel.
 //!
+//! A watcher gets a process's messages before its `Down`, provided that they travel on the same lane as the monitor.
+//! This order is not guaranteed once the watcher's node has reached `processes.max_monitors`.
+//!
 //! **Effects of a handler** apply in order under every driver, and before the handler's children
 //! run. That holds for names, spawns, links, flags and aliases. Only output for a slow receiver is
 //! delayed. Two different receivers may handle their messages in either order.
@@ -36,6 +39,11 @@
 //! **Links** and exit signals follow Erlang's rules, those for unlinking included.
 //!
 //! **Aliases** ([`Alias`]) are temporary, reserved names for a process.
+//!
+//! **Limits.** A node [limits](crate::config::ProcessConfig) its processes, names, monitors, links and timers, with
+//! defaults that suit 131,072 keyed servers. A spawn beyond a limit fails with `TooManyProcesses` or `TooManyLinks`. A
+//! process, monitor or link that exceeds one ends with `SystemLimit`, and the log and `Notification::LimitReached` then
+//! name the setting to raise.
 //!
 //! A process lives on only one node, so all of this works with every membership manager. A monitor
 //! or link to a process on a node that is not connected waits if that node is a member that is about

@@ -110,7 +110,7 @@ pub enum GroupError {
     /// A member's value is too large, or cannot be serialized.
     #[error(transparent)]
     Value(#[from] ValueError),
-    /// The total size of the local members' values exceeds the limit.
+    /// The total size of the local members' values exceeds the limit of 64 MiB.
     #[error("the members on this node may have values of {MAX_VALUE_BYTES} bytes; shorten some")]
     ValuesFull,
     /// The node has the setting `config.roster` off.
@@ -156,8 +156,11 @@ impl Node {
     }
 
     /// Registers a local process under a cluster-wide name until it exits
-    /// (`global:register_name/2`). Two nodes can register the same name concurrently. One of the
-    /// processes is then soon asked to exit: see [`partisan_proto::processes::groups`].
+    /// (`global:register_name/2`). Two nodes can register the same name concurrently. The process with the
+    /// smaller identifier then keeps it, even if it is the newer holder, and the other is soon asked to exit: see
+    /// [`partisan_proto::processes::groups`].
+    ///
+    /// This returns before other nodes know of the name, so a later message or reply can overtake it.
     ///
     /// A node that has just started first [meets its cluster](crate::manual::membership#the-first-join). It then
     /// waits until each connected node has sent its names, is known to run no group server, or is down. If
@@ -256,6 +259,9 @@ impl Group {
     /// Adds a local process, which stays a member until it exits or leaves (`pg:join/2`). Joining
     /// is idempotent.
     ///
+    /// Unlike a subscription to a topic, a join is not confirmed. This returns before other nodes know of it, so a
+    /// later message or reply can overtake it.
+    ///
     /// # Errors
     /// [`GroupError`].
     pub async fn join(&self, process: ProcessId) -> Result<(), GroupError> {
@@ -264,6 +270,7 @@ impl Group {
 
     /// Adds a local process with a value of at most 4 KiB, or updates its value if it is already a
     /// member. The value is replicated to all nodes, and removed when the process leaves the group.
+    /// As with [`Group::join`], this returns before other nodes know of it.
     ///
     /// # Errors
     /// [`GroupError`].
@@ -275,7 +282,7 @@ impl Group {
         self.ask(self.group.join_with(process, value)).await
     }
 
-    /// Removes a local process (`pg:leave/2`).
+    /// Removes a local process (`pg:leave/2`). As with [`Group::join`], this returns before other nodes know of it.
     ///
     /// # Errors
     /// [`GroupError`].

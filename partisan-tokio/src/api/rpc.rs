@@ -84,6 +84,9 @@ impl Node {
     /// requests run in separate tasks, so a slow one does not delay others. At most
     /// [`DriverConfig::running_functions`](crate::settings::DriverConfig::running_functions) run at a time.
     ///
+    /// A function that hangs uses up that limit. Calls to the node's other functions then fail with `Overloaded` too,
+    /// and casts wait. So put a timeout inside each function, for example from [`Node::time_left`].
+    ///
     /// The caller gets the result of `run`. An `Err` arrives as [`Failure::Thrown`];
     /// [`RequestError::thrown`] decodes it. A panic arrives as [`Failure::Exited`] with
     /// [`ExitReason::Panicked`].

@@ -102,6 +102,9 @@
 //! | a `Process` | `request.time_left()` | `process.carry_out_late_requests()` |
 //! | a function on tokio | `node.time_left()` | call it without a timeout |
 //!
+//! A handler's own calls do not inherit the deadline, so pass the remaining time as their timeout. For a keyed server,
+//! write `keys.call_with(key, &request, cx.time_left().unwrap_or(fallback))`.
+//!
 //! [`CallError::NoConnection`]: crate::types::CallError::NoConnection
 
 mod backlog;

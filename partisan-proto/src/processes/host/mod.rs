@@ -21,8 +21,8 @@
 //!
 //! - An actor that has crashed waits at most 1 s for its receivers. Any exit reason counts as a
 //!   crash except `Normal`, `Shutdown` and `ShutdownWith`. Its remaining messages then pass
-//!   backpressure ([`Sender::Detached`]), so they stay ahead of its `Down` signals. On a slow link,
-//!   they delay the other traffic of their lane.
+//!   backpressure ([`Sender::Detached`]), up to 32 MiB for each receiver. So the actor is restarted promptly, and
+//!   its messages stay ahead of its `Down` signals. On a slow link, they delay the other traffic of their lane.
 //! - The node logs a warning with the amount of output that is lost beyond the bounds of that, or in
 //!   a kill.
 //! - A `Resume` request overtakes the queued messages, which may be waiting for it.

@@ -115,6 +115,8 @@ impl<P: Protocol> AnyMember<P> {
     /// ends, and for 30 s more if it has timed out. It gives up after three members have answered
     /// `Overloaded`.
     ///
+    /// A call whose handle is dropped continues in an `Endpoint`, and counts until it ends.
+    ///
     /// This replaces an earlier [`spread`](Self::spread), and a later one replaces this.
     #[must_use]
     #[doc(alias("power of two choices", "least requests", "least connections"))]

@@ -52,6 +52,19 @@
 //! On a slow link, a page may be queued for seconds. So a server whose request is unanswered sends a small
 //! *barrier* behind it, and repeats the request only if the barrier's answer arrives without the page. It fetches a
 //! long record from one peer at a time, and turns to another one when a page is overdue.
+//! So a slow link delays the groups, and does not multiply their traffic. A server also repeats a request after a
+//! minute without an answer, and on a new session. A page is overdue after three times as long as that peer's last
+//! answer took, but at least 1 s and at most 30 s. A peer that is cut off in the middle of a transfer therefore delays
+//! the node by that time. If the data's owner has not sent its first page yet, a peer that is answering can be asked
+//! sooner.
+//!
+//! A server does not look for the fastest peer. It stays with a peer whose pages arrive in time, even if its other
+//! links are faster, and it prefers the data's owner. For example, 6,000 presences of 100 bytes take about 8 s from an
+//! owner behind a link of 1 Mbit/s. So give the nodes that own large groups fast links to the nodes that join.
+//!
+//! A node catches up after any absence, including a suspend of its machine and a pause of the whole cluster. If it is
+//! missing a peer's changes and makes no progress for a minute, it logs the warning `directory_behind` once. Its
+//! overview shows the problem until it has caught up. The node stays healthy and ready meanwhile.
 //!
 //! **Invariants, and why replicas converge.**
 //!
@@ -72,6 +85,9 @@
 //! partition, they leave within 30 s, because several departures prompt a roll call of the remaining
 //! nodes. A second fault within that time can add a few seconds, because a node that changes sides brings newer
 //! heartbeats. When a partition heals, each side learns the processes of the other.
+//!
+//! Changes are not confirmed. A join, a leave or a registration returns before other nodes know of it, so a later
+//! message or reply can overtake it.
 //!
 //! A roll call takes four seconds, and sends four bytes for each node on each link, or eight in a
 //! static or custom overlay. Restarts count as departures, so it recurs during a fast rolling restart.
@@ -114,6 +130,9 @@
 //! [first join](crate::Node::is_joining), and skips no connected peer that may run a group server. If one
 //! stays silent for a minute, the requests fail.
 //!
+//! Once a local process has seen the `Down` of a name's holder, a registration or a lookup waits until that holder is
+//! removed, or until its node confirms it. If neither happens, the request returns that holder after about 20 s.
+//!
 //! **No name is reserved.** The library's own groups and cluster names never collide with the
 //! application's, even if they have the same text. [`ProcessName::escape`] turns any text into a
 //! valid name.
@@ -122,6 +141,8 @@
 //! but may skip intermediate ones. A *follower* of a group receives each update as a
 //! [`MemberChange`]. Presence, cheap reads and group messages use a [`MemberRequest`] to
 //! [`GroupServer::members_on`].
+//! The first reads of a new server wait for the node's first join, and then up to 3 s for the groups of its peers, or
+//! 4.5 s on slow links.
 //!
 //! **The roster.** With [`Config::roster`](crate::Config::roster), the server also lists all live nodes
 //! that have it on: see [`RosterEntry`] and [`Endpoint::roster`](crate::Endpoint::roster).

@@ -292,6 +292,8 @@ impl<P: Protocol> ServerHandle<P> {
 
     /// Sends a message without waiting for a reply (`gen_server:cast/2`). It waits only under
     /// backpressure from the send queue or the mailbox. Errors are logged.
+    /// A server reports a cast that it cannot decode by its length, without its bytes. System requests such as `resume`
+    /// pass a full mailbox.
     ///
     /// While a member is about to connect, up to 256 KiB of casts are queued for it, in order with
     /// calls and signals. Further casts wait until it has connected. If it fails to, they are lost,

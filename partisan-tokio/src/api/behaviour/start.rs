@@ -188,6 +188,7 @@ impl Node {
     /// as the node, unlike one of `supervisor:start_link/2`; use [`Process::start_link`] for a
     /// link. If it [gives up](crate::manual::processes#outages) while nothing watches it, the node is
     /// unhealthy, and a `Service` that has started it before `run` stops.
+    /// `run` then panics, so the program exits with the status 101.
     ///
     /// # Cancel safety
     /// As [`Node::start_server_with`]. A child that traps exits keeps its name until its running

@@ -59,6 +59,25 @@ use crate::{CallOptions, Node};
 /// A member that calls its own group may be given its own call, and then waits until the timeout.
 ///
 /// The handle is cheap to clone, and keeps its node running.
+///
+/// # Limits
+///
+/// - **A server whose handler never returns sheds no load,** so the calls in its queue time out. Use
+///   [`balanced`](Self::balanced), and put a timeout on whatever the handler awaits.
+/// - **After three local `Overloaded`, a call can go to a silent node while other local members are idle.** The call
+///   then times out. Remove a member that is stuck from the group. If the members are only busy, give them mailboxes
+///   that hold a burst.
+/// - **A balanced call still reaches a hung member if both drawn members hang.** With half of a large pool hung, a
+///   quarter of the calls time out. A member that fails at once looks idle, and can get about twice its share.
+/// - **A balanced call can use its three attempts on a node that is stopping,** while a healthy node whose session has
+///   just failed comes last. The call has not run, so retry after `Overloaded`, or use [`spread`](Self::spread), which
+///   tries every member.
+/// - **At a shutdown, `OneForOne` stops busy workers one after another.** The later ones keep beginning calls
+///   meanwhile, and the node may kill them within a call. Supervise a pool with `SimpleOneForOne`, which stops all
+///   workers at once.
+/// - **A call that times out while a starting node holds it counts as one that may have run,** because the caller
+///   cannot know that it was held. Choose a timeout that is longer than the start. A worker that joins its group only
+///   when it is ready avoids this.
 #[doc(alias("load balancing", "worker pool", "queue group", "anycast", "failover"))]
 pub struct AnyMember<P> {
     pubsub: PubSub,
@@ -76,7 +95,7 @@ impl Group {
 
 impl<P: Protocol> AnyMember<P> {
     /// Returns a handle that spreads its calls over the members on all nodes, instead of preferring
-    /// local ones.
+    /// local ones. If jobs and workers are alike, such equal shares give the lowest latency.
     #[must_use]
     pub fn spread(&self) -> Self {
         Self { pubsub: self.pubsub.clone(), members: self.members.spread() }
@@ -88,7 +107,8 @@ impl<P: Protocol> AnyMember<P> {
     /// has fewer balanced calls open. All handles of a node share those counts. A call counts until it
     /// ends or is dropped, and for 30 s more if it has timed out. So set the timeout with
     /// [`with_timeout`](Self::with_timeout), and not only with `tokio::time::timeout`, which drops the
-    /// call. A call gives up after three members have answered `Overloaded`.
+    /// call. A call gives up after three members have answered `Overloaded`, which keeps an overload
+    /// from multiplying requests.
     ///
     /// This replaces an earlier [`spread`](Self::spread), and a later one replaces this.
     #[must_use]

@@ -73,6 +73,56 @@
 //! `Node::leave` stops only keyed servers and lease holders, and only if the node has peers to hand
 //! over to. A holder that its supervisor restarts meanwhile gets `Unavailable`, because the node
 //! grants no new leases.
+//!
+//! # The API of each form
+//!
+//! All forms run on tokio and in the service simulator. Most also run without tokio, in the protocol simulator and in
+//! your own event loop. Servers, state machines, supervisors and event managers are all actors.
+//!
+//! | To write | Use | Runs without tokio |
+//! |---|---|---|
+//! | a function that other nodes call by name | `Node::register_function`, `Node::rpc` | only a synchronous function, with `World::register_function` or `ProcessHost::register_function` |
+//! | a process that is an `async` task | `Node::spawn` | no |
+//! | a process that is a sans-IO state machine (an *actor*) | `Actor`, `Node::spawn_actor` | yes |
+//! | a process that other nodes spawn by name | `Node::register_spawnable`, `Node::spawn_on` | only an `Actor`, with `World::register_spawnable` or `ProcessHost::register_spawnable` |
+//! | a server with synchronous handlers | `GenServer`, `Node::start_server` | yes |
+//! | a server with `async` handlers | `AsyncServer`, `Node::start_async_server` | yes |
+//! | a state machine with timeouts and postponed events | `GenStatem`, `Node::start_statem` | yes |
+//! | a supervisor, which restarts what crashed | `Supervisor`, `Node::start_supervisor` | yes |
+//! | one source of events with many handlers | `EventManager`, `Node::start_event_manager` | yes |
+//! | a group or a topic | `Node::group`, `Node::topic` | yes |
+//! | a keyed server | `AsyncServer` or `GenServer`, `Keyed::start` | yes |
+//!
+//! Every node also serves built-in functions. Call them through the methods `whereis_on`, `is_alive`, `process_info`,
+//! `processes_on`, `spawn_on` and `member_tags` of [`Node`].
+//!
+//! To receive broadcasts, a server calls `cx.subscribe` in its `init`, and a task calls `Process::subscribe`.
+//!
+//! # Busy loops
+//!
+//! A loop over sends or receives lets other tasks run, even if it never has to wait. It uses tokio's cooperative budget
+//! for that, as a loop over tokio's channels does.
+//!
+//! - A loop that needs more than about 130 µs for each item yields after every 128 items, or after 192 when it has just
+//!   become slow. So does a server with slow handlers, as it takes inputs from its mailbox.
+//! - A loop that needs less than 16 µs for each operation yields after 4,096 sends, or after 128 batches from its
+//!   mailbox, so that connections can write large batches. If it only casts to local servers, it yields when a mailbox
+//!   is full.
+//! - A loop between those speeds yields about every 20 ms.
+//!
+//! These rules also cover the reads and writes of a stream. The forwarder of a group or a topic yields after about
+//! 65,000 copies, though not within one message.
+//!
+//! Once the budget is used up, an operation returns `Pending` although it could proceed, and so do the task's later
+//! operations until it has yielded. So joined sends keep their order, and a biased `select!` keeps its bias. A branch
+//! that has nothing to receive spends no budget. As with tokio's channels, `FuturesUnordered` and a `join_all` of more
+//! than 30 futures can resume them in another order, so send in a loop if the order of so many matters.
+//!
+//! While a handler awaits, its server buffers later inputs, by default up to 1,024. It then handles them all before it
+//! yields, unless a handler awaits or the server is a keyed one. On a runtime with several threads, each reply leaves
+//! before the next of these inputs begins. On one thread and in an `Endpoint`, the replies travel only once the server
+//! yields, so move work that blocks for long to `spawn_blocking`. They also leave together once the server has been
+//! told to stop, or its node stops its processes, because a kill between two of them would prevent `terminate`.
 
 mod effects;
 pub(crate) mod handle;

@@ -41,6 +41,7 @@
 //! - If more restarts happen within the period than the intensity allows, the supervisor stops all
 //!   children and then itself, with [`ExitReason::Shutdown`]. If the application has no link to it and
 //!   no monitor on it, its node is [unhealthy](FailedSupervisor) from then on.
+//!   An `Endpoint` lists such a supervisor in `concerns`.
 //! - If a restart fails, the supervisor tries again after it has handled its mailbox. Each attempt
 //!   counts as a restart. With a [`Backoff`], every restart waits for a growing delay.
 //! - A panic in the function that creates a child is a failed start of that child.
@@ -131,8 +132,8 @@ pub enum Ask {
         /// Its arguments.
         args: Vec<u8>,
     },
-    /// Stop a child, and keep its specification (`terminate_child/2`). A temporary child is
-    /// removed. The answer is [`Answer::Done`].
+    /// Stop a child or cancel its pending restart, and keep its specification (`terminate_child/2`). A temporary
+    /// child is removed, and so is any child under [`Strategy::SimpleOneForOne`]. The answer is [`Answer::Done`].
     TerminateChild(Child),
     /// Remove a stopped child (`delete_child/2`). The answer is [`Answer::Done`].
     DeleteChild(String),
@@ -169,6 +170,9 @@ pub enum Child {
     Id(String),
     /// The child with this process. With [`Strategy::SimpleOneForOne`] children have no names, so
     /// this is the only way. A child that waits for its restart is identified by its last process.
+    ///
+    /// Each restart gives the child a new identifier, and the one from its first start is then out of date. So let the
+    /// child send you its identifier whenever it starts.
     Process(ProcessId),
 }
 
