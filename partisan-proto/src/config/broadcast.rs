@@ -26,11 +26,12 @@ pub struct BroadcastConfig {
     pub heartbeats: bool,
     /// The heartbeat interval of the broadcast root, and of each sender that has its own tree.
     /// Heartbeats are sent only while there is broadcast traffic. Another node takes over as root
-    /// if none arrives for 3.5 intervals. Default 10 s (Partisan's `broadcast_heartbeat_interval`).
+    /// if none arrives for 3.5 intervals. Default 10 s (Partisan's `broadcast_heartbeat_interval`). It must not be
+    /// zero.
     #[serde(with = "duration_text")]
     pub heartbeat_interval: Duration,
     /// After this time without a message, heartbeats stop and nodes drop unused trees. Default
-    /// 120 s.
+    /// 120 s. At least `heartbeat_interval`.
     #[serde(with = "duration_text")]
     pub idle_timeout: Duration,
     /// The senders that get their own trees. Default `repeating`.
@@ -40,43 +41,43 @@ pub struct BroadcastConfig {
     #[serde(with = "duration_text")]
     pub repeat_window: Duration,
     /// The maximum number of per-sender trees that a node stores. Messages of other senders use the
-    /// shared tree. A new tree can evict one that has been idle for a while. Default 256.
+    /// shared tree. A new tree can evict one that has been idle for a while. Default 256. The range is 0 to 65,536.
     pub max_own_trees: usize,
     /// How long the node batches announcements (Plumtree's `IHAVE`) before it sends them. Default
     /// 50 ms. Partisan's `lazy_tick_period` is 1 s, and Partisan repeats announcements until they
-    /// are acknowledged. Here each announcement is sent once, because a session loses no messages.
+    /// are acknowledged. Here each announcement is sent once, because a session loses no messages. It must not be zero.
     #[serde(with = "duration_text")]
     pub announce_interval: Duration,
     /// How long a node waits for an announced message before it requests it with a graft. This is
     /// the initial value, until the node has measured the usual delay. A neighbor that is asked for
-    /// the messages of a busy sender always gets at least this long to reply. Default 500 ms.
+    /// the messages of a busy sender always gets at least this long to reply. Default 500 ms. It must not be zero.
     #[serde(with = "duration_text")]
     pub graft_timeout: Duration,
-    /// The upper limit of the adaptive graft timeout. Default 5 s.
+    /// The upper limit of the adaptive graft timeout. Default 5 s. At least `graft_timeout`.
     #[serde(with = "duration_text")]
     pub max_graft_timeout: Duration,
     /// How many hops shorter another path must be to replace the current one. Applies only if
-    /// messages shape the tree. Default 7 (from the experiments of the paper).
+    /// messages shape the tree. Default 7 (from the experiments of the paper). The range is 1 to 255.
     pub optimize_threshold: u8,
     /// Up to this number of neighbors, a node uses all of them for broadcasts. With more neighbors,
     /// a node of a full mesh chooses half of this number, and also uses the neighbors that chose
     /// it. So broadcasts in a large full mesh cost no more than in a partial view. Other overlays
-    /// use all neighbors. At least 4. Default 16.
+    /// use all neighbors. Default 16. The range is 4 to 65,536.
     ///
     /// A node of a large mesh also uses all neighbors if most of the chosen ones shut down together
     /// with it.
     pub max_links: usize,
     /// The maximum number of missing messages that a node requests at a time, but at most 8,192 of one
     /// sender. A busy sender's backlog is requested whole. A quarter of this number limits the senders
-    /// whose missing messages one neighbor may offer. Default 8,192.
+    /// whose missing messages one neighbor may offer. Default 8,192. The range is 1 to 1,048,576.
     pub max_missing: usize,
     /// The maximum number of senders that the node tracks for duplicate detection. Each incarnation
     /// of a node counts as a sender. At the limit, the least recently active sender is evicted, and
-    /// its old messages could be delivered again. Default 65,536.
+    /// its old messages could be delivered again. Default 65,536. The range is 16 to 16,777,216.
     pub max_origins: usize,
     /// The maximum number of gaps in the sequence numbers of one sender that the node remembers
     /// after it has reported them as lost. Messages in older gaps are dropped if they still arrive.
-    /// Default 256.
+    /// Default 256. The range is 1 to 65,536.
     pub max_gaps: usize,
     /// The rate, in bytes per second, that a neighbor with a backlog must receive for senders to wait
     /// for it. A slower neighbor is skipped after a few seconds, until it has caught up, and may miss
@@ -94,13 +95,13 @@ pub struct BroadcastConfig {
     /// Periodic anti-entropy with neighbors.
     pub exchange: ExchangeConfig,
     /// How long the node waits for a handler to respond to a query. The time that a merge is queued
-    /// behind earlier merges does not count. Default 5 s.
+    /// behind earlier merges does not count. Default 5 s. It must not be zero.
     #[doc(alias = "query_timeout")]
     #[serde(with = "duration_text")]
     pub question_timeout: Duration,
     /// The maximum number of pending queries to handlers. The stores share half of this limit for
     /// merges, with at least one each. Further messages are queued per store, and the node applies
-    /// backpressure to their senders. Default 1,024.
+    /// backpressure to their senders. Default 1,024. The range is 1 to 1,048,576.
     pub max_questions: usize,
 }
 
@@ -108,7 +109,8 @@ pub struct BroadcastConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HandlerOptions {
-    /// The channel for the handler's messages. Default `default`.
+    /// The channel for the handler's messages. Default `default`. It must be a channel of this node other than
+    /// `membership`.
     pub channel: ChannelName,
     /// Where the handler's messages are stored. Default `core`.
     pub store: StoreConfig,
@@ -118,7 +120,7 @@ pub struct HandlerOptions {
     pub deliver_to_sender: bool,
     /// The maximum payload size of a message, in bytes. Default 1 MiB.
     pub max_payload: u32,
-    /// The maximum number of concurrent anti-entropy exchanges for this handler. Default 1.
+    /// The maximum number of concurrent anti-entropy exchanges for this handler. Default 1. The range is 1 to 1,024.
     pub exchanges: usize,
 }
 
@@ -151,13 +153,14 @@ pub enum OwnTrees {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CacheConfig {
-    /// The maximum number of messages. Default 8,192.
+    /// The maximum number of messages. Default 8,192. The range is 1 to 16,777,216.
     pub messages: usize,
-    /// The maximum total size of payloads and keys, in bytes. Default 16 MiB.
+    /// The maximum total size of payloads and keys, in bytes. Default 16 MiB. The range is 1 to 1 TiB.
     pub bytes: usize,
     /// How long a message stays in the cache. Default 120 s. That is longer than the node needs to
     /// detect a dead connection. A backlog stays longer, within the other two limits, while a slow neighbor
-    /// that has requested it is catching up. No other node gets it during that time.
+    /// that has requested it is catching up. No other node gets it during that time. It must not be zero. Nodes that
+    /// fetch a message later pass it on until it is at most twice as old.
     #[serde(with = "duration_text")]
     pub age: Duration,
 }
@@ -170,13 +173,13 @@ pub struct ExchangeConfig {
     /// true.
     pub enabled: bool,
     /// The mean interval between exchanges, with a jitter of ±50%. Default 10 s (Partisan's
-    /// `exchange_tick_period`).
+    /// `exchange_tick_period`). It must not be zero.
     #[serde(with = "duration_text")]
     pub interval: Duration,
     /// The maximum number of concurrent exchanges, across all handlers. Default 4 (Partisan's
-    /// `broadcast_start_exchange_limit`).
+    /// `broadcast_start_exchange_limit`). The range is 1 to 1,024.
     pub limit: usize,
-    /// The timeout for one exchange. Default 60 s.
+    /// The timeout for one exchange. Default 60 s. It must not be zero.
     #[serde(with = "duration_text")]
     pub deadline: Duration,
     /// The neighbors with which the node starts exchanges. Default `optimized`.

@@ -11,20 +11,20 @@ use crate::types::{ConfigError, Tag};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClientServerConfig {
-    /// The tag of servers. Default `server`, as in Partisan.
+    /// The tag of servers. Default `server`, as in Partisan. It must differ from `client_tag`.
     pub server_tag: Tag,
     /// The tag of clients. Default `client`, as in Partisan.
     pub client_tag: Tag,
     /// The number of servers to which a client stays connected, if there are that many. A client
     /// whose application joins more servers keeps more, until it loses them. Default 2, so that a
-    /// client stays connected when it loses one server.
+    /// client stays connected when it loses one server. The range is 1 to 1,000.
     pub servers: usize,
     /// The initial backoff before a client redials a lost server. It doubles with each failure.
-    /// With jitter, the actual delay is between 50% and 100% of the backoff. Default 1 s.
+    /// With jitter, the actual delay is between 50% and 100% of the backoff. Default 1 s. It must not be zero.
     #[doc(alias = "min_backoff")]
     #[serde(with = "duration_text")]
     pub retry_least: Duration,
-    /// The maximum backoff before a client redials a lost server. Default 30 s.
+    /// The maximum backoff before a client redials a lost server. Default 30 s. At least `retry_least`.
     #[doc(alias = "max_backoff")]
     #[serde(with = "duration_text")]
     pub retry_most: Duration,

@@ -19,17 +19,17 @@ pub struct DeliveryConfig {
     /// How long the node keeps retransmitting an unacknowledged message. After this time the
     /// message fails, and the node notifies the application. A message can set a shorter time. At
     /// most one hour. Default 60 s. (Partisan retries forever.) Nodes that share a causal label
-    /// need the same value, because each waits this long for the others' messages.
+    /// need the same value, because each waits this long for the others' messages. It must not be zero.
     #[serde(with = "duration_text")]
     pub expire_after: Duration,
     /// The initial timeout before an unacknowledged message is retransmitted on the same
     /// connection. It doubles each time, up to [`DeliveryConfig::retransmit_most`]. If the
     /// connection is lost, the node retransmits immediately. Default 1 s (Partisan's
-    /// `retransmit_interval`).
+    /// `retransmit_interval`). It must not be zero.
     #[serde(with = "duration_text")]
     pub retransmit_after: Duration,
     /// The maximum retransmission timeout. A relayed message is retransmitted after this long even
-    /// if no probe was answered. Default 30 s.
+    /// if no probe was answered. Default 30 s. At least `retransmit_after`.
     #[doc(alias = "max_retransmit_interval")]
     #[serde(with = "duration_text")]
     pub retransmit_most: Duration,

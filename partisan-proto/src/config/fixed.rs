@@ -18,20 +18,20 @@ pub struct StaticConfig {
     /// is ignored, so all nodes can share one list. Joins and removals at run time are persisted,
     /// and override this list after a restart. A peer that is deleted from this list is no longer a
     /// member after the next start, even if the application had joined it before it was listed.
-    /// Empty by default.
+    /// Empty by default. It has at most `max_peers` entries, and each name once.
     pub peers: Vec<StaticPeer>,
     /// Whether the node refuses peers that are not in the list
     /// ([`Refusal::NotWanted`](crate::types::Refusal::NotWanted)). Otherwise they can connect but do not
     /// become members. Default false.
     pub refuse_unlisted: bool,
     /// The interval between two checks of all connections. Default 10 s (Partisan's
-    /// `periodic_interval`).
+    /// `periodic_interval`). It must not be zero.
     #[serde(with = "duration_text")]
     pub verify_interval: Duration,
     /// The maximum number of peers in the list, and of remembered removals. Further joins are
-    /// refused. Default 1,000.
+    /// refused. Default 1,000. The range is 1 to 1,048,576.
     pub max_peers: usize,
-    /// The maximum number of concurrent joins. Further joins fail. Default 64.
+    /// The maximum number of concurrent joins. Further joins fail. Default 64. The range is 1 to 65,536.
     pub max_joins: usize,
 }
 

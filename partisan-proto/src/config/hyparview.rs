@@ -17,28 +17,28 @@ use crate::types::{ConfigError, Tag};
 #[serde(default, deny_unknown_fields)]
 #[doc(alias("partial view", "peer sampling"))]
 pub struct HyParViewConfig {
-    /// The maximum number of neighbors, at least 2. Default 5. (Partisan's `active_max_size` of 6
+    /// The maximum number of neighbors. Default 5. (Partisan's `active_max_size` of 6
     /// includes the node itself.) With 2 or 3, the overlay can split and stay split for hours, so the
-    /// node warns at its start.
+    /// node warns at its start. The range is 2 to 1,000.
     pub active_size: usize,
-    /// The maximum number of nodes in the passive view. Default 30.
+    /// The maximum number of nodes in the passive view. Default 30. The range is 1 to 10,000.
     pub passive_size: usize,
     /// The number of hops of a random walk, for a joining node or a shuffle (ARWL in the paper).
-    /// Default 6.
+    /// Default 6. The range is 1 to 30.
     pub active_walk: u8,
     /// The remaining TTL of a join's random walk at which a node adds the joining node to its
     /// passive view (PRWL in the paper). Default 3. With Partisan's default of 6, only the first
-    /// hop does so.
+    /// hop does so. At most `active_walk`.
     pub passive_walk: u8,
-    /// The interval between two shuffles. Default 10 s.
+    /// The interval between two shuffles. Default 10 s. It must not be zero.
     #[serde(with = "duration_text")]
     pub shuffle_interval: Duration,
-    /// The maximum number of neighbors that a shuffle contains. Default 3.
+    /// The maximum number of neighbors that a shuffle contains. Default 3. The range is 0 to 15.
     pub shuffle_active: usize,
-    /// The maximum number of nodes from the passive view that a shuffle contains. Default 4.
+    /// The maximum number of nodes from the passive view that a shuffle contains. Default 4. The range is 0 to 15.
     pub shuffle_passive: usize,
     /// How many consecutive liveness checks of the passive view must succeed before the node stops
-    /// checking it.
+    /// checking it. The range is 0 to 10,000.
     ///
     /// The checks begin when a neighbor fails without leaving, or a dial fails. Each shuffle checks
     /// two nodes, and evicts those that are unreachable. Until the checks end, the node advertises
@@ -47,18 +47,19 @@ pub struct HyParViewConfig {
     pub checks: usize,
     /// How often a node with too few neighbors tries to promote nodes from its passive view. While
     /// it finds none, the interval backs off to 8 times this value. The loss of a neighbor triggers
-    /// an attempt immediately. Default 5 s (Partisan's `random_promotion_interval`).
+    /// an attempt immediately. Default 5 s (Partisan's `random_promotion_interval`). It must not be zero.
     #[serde(with = "duration_text")]
     pub promotion_interval: Duration,
-    /// The number of neighbor requests that the node sends concurrently. Default 3.
+    /// The number of neighbor requests that the node sends concurrently. Default 3. The range is 1 to 100.
     pub parallel_requests: usize,
     /// The timeout for a reply, and for a session between two nodes that do not become neighbors.
-    /// Default 5 s.
+    /// Default 5 s. It must not be zero.
     #[serde(with = "duration_text")]
     pub answer_timeout: Duration,
     /// How long the node keeps the session with a former neighbor, so that messages in transit
     /// arrive. It is extended while one of them has a backlog of broadcasts for the other. Keep it above
-    /// two round trips and 100 ms, so that the node notices if that peer is unreachable. Default 1 s.
+    /// two round trips and 100 ms, so that the node notices if that peer is unreachable. Default 1 s. It must not be
+    /// zero.
     #[serde(with = "duration_text")]
     pub draining: Duration,
     /// The minimum interval between two evictions from a full active view. A node evicts a neighbor
@@ -68,30 +69,30 @@ pub struct HyParViewConfig {
     #[serde(with = "duration_text")]
     pub eviction_pause: Duration,
     /// The number of joins per second for which a contact starts random walks. Beyond this rate, it
-    /// introduces the joining nodes to each other instead. Default 128.
+    /// introduces the joining nodes to each other instead. Default 128. The range is 1 to 100,000.
     pub joins_per_second: u32,
     /// The number of nodes outside both views that the node remembers as a fallback. It dials them
-    /// when it cannot reach any other node. Default 200.
+    /// when it cannot reach any other node. Default 200. The range is 0 to 65,536.
     pub remembered: usize,
     /// How often the node dials one of the nodes that it could not reach, in case a partition has
-    /// healed. If no node was lost, it dials none. Default 30 s.
+    /// healed. If no node was lost, it dials none. Default 30 s. It must not be zero.
     #[serde(with = "duration_text")]
     pub healing_interval: Duration,
     /// How long the node keeps the tombstone of a removed node, so that stale gossip does not
-    /// resurrect it. Default 1 h.
+    /// resurrect it. Default 1 h. It must not be zero.
     #[doc(alias = "tombstone_ttl")]
     #[serde(with = "duration_text")]
     pub removal_memory: Duration,
-    /// The maximum number of tombstones. The oldest is evicted first. Default 1,000.
+    /// The maximum number of tombstones. The oldest is evicted first. Default 1,000. The range is 1 to 1,048,576.
     pub max_removals: usize,
     /// The minimum interval between two snapshots of the views. With zero, the node stores no
     /// snapshots. Default 10 s.
     #[serde(with = "duration_text")]
     pub store_interval: Duration,
-    /// The maximum number of concurrent joins. Further joins fail. Default 64.
+    /// The maximum number of concurrent joins. Further joins fail. Default 64. The range is 1 to 65,536.
     pub max_joins: usize,
     /// The maximum number of sessions with nodes that are not neighbors. At this limit, the node
-    /// refuses new sessions. Default 1,024.
+    /// refuses new sessions. Default 1,024. The range is 1 to 1,048,576.
     pub max_strangers: usize,
     /// The number of slots in the active view that are reserved for peers with a tag (Partisan's
     /// `reservations`). The sum must not exceed `active_size`. Empty by default.
@@ -107,11 +108,11 @@ pub struct HyParViewConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct XBotConfig {
-    /// The mean interval between optimization attempts, with a jitter of ±50%. Default 10 s.
+    /// The mean interval between optimization attempts, with a jitter of ±50%. Default 10 s. It must not be zero.
     #[serde(with = "duration_text")]
     pub interval: Duration,
     /// The number of candidates from the passive view that the node examines in each attempt (the
-    /// passive scan length of the paper). Default 2.
+    /// passive scan length of the paper). Default 2. The range is 1 to 100.
     pub candidates: usize,
     /// The number of neighbors that the node never swaps (the paper's unbiased neighbors). It
     /// protects those with the most expensive links, because they keep the overlay a random graph.
@@ -123,7 +124,7 @@ pub struct XBotConfig {
     /// Whether each new link must be cheaper, or only their sum.
     pub criterion: Criterion,
     /// The minimum cost reduction for an exchange, in percent. It prevents exchanges caused by
-    /// measurement noise, and small gains that would only make paths longer. Default 25.
+    /// measurement noise, and small gains that would only make paths longer. Default 25. The range is 0 to 100.
     #[doc(alias = "min_gain")]
     pub least_gain: u32,
     /// The minimum absolute cost reduction for an exchange, in the unit of the oracle. For
@@ -132,10 +133,10 @@ pub struct XBotConfig {
     #[doc(alias = "min_saving")]
     pub least_saving: u32,
     /// How long a measured cost is valid. After that the cost is unknown, and a link with an
-    /// unknown cost is never preferred. Default 5 min.
+    /// unknown cost is never preferred. Default 5 min. It must not be zero.
     #[serde(with = "duration_text")]
     pub cost_memory: Duration,
-    /// The timeout for one exchange. Default 10 s.
+    /// The timeout for one exchange. Default 10 s. It must not be zero.
     #[serde(with = "duration_text")]
     pub round_timeout: Duration,
 }

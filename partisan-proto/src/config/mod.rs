@@ -4,6 +4,41 @@
 //! All structs implement serde's traits, so a TOML file can contain them. Durations are text
 //! (`"10s"`, `"1500ms"`). Unknown keys are errors. [`Config::validate`] checks the ranges and
 //! combinations of values. A [`Node`](crate::Node) with an invalid configuration does not start.
+//!
+//! # Fixed limits on memory
+//!
+//! The manual's page on configuration lists the queues whose size a setting controls. No setting changes the following
+//! limits. To estimate a node's peak, add those that your application can reach at the same time.
+//!
+//! | Queue | Worst case |
+//! |---|---|
+//! | The output of an actor whose receivers are slow | The actor pauses at 4 MiB, and ends at 256 MiB. |
+//! | Messages of crashed actors, and of timers that have passed backpressure | 32 MiB for one receiver, and 256 MiB for all remote ones. They count as mailbox overflow on the receiver's node. |
+//! | Publications for a subscribing node that is silent behind a relay | 256 KiB for each such node |
+//! | Publications from actors | 128 MiB |
+//! | Waiting calls to keyed servers | 16 MiB for each kind |
+//! | The location cache of keyed servers | 88 MiB for each kind (262,144 entries of 350 bytes), plus the keys themselves |
+//! | What a node holds with [`ProcessConfig::hold_until_started`] | 64 MiB of messages, calls and signals |
+//! | Local calls | 128 KiB |
+//! | Idempotency keys | 12 MiB |
+//! | Arguments of running functions | 256 MiB |
+//! | Queued casts to functions | 64 MiB. Each can keep its read buffer alive, so they can take eight times that. |
+//! | Presence values | 64 MiB for each node of the cluster |
+//!
+//! # Memory after a burst
+//!
+//! A mailbox, a lane's buffer and a queue of the event loop keep their capacity after a burst. Each frees the spare
+//! part once it has held less than a quarter of its peak for 60 to 90 s, even if no more traffic comes.
+//!
+//! - Three other buffers shrink together with a process's mailbox: the inputs that a server has deferred, those that a
+//!   selective receive has skipped, and the messages that one handler sends.
+//! - The timer for this runs only while something is oversized. It counts neither toward
+//!   [`ProcessConfig::max_timers`] nor as the activity of a keyed server.
+//! - In an [`Endpoint`](crate::endpoint::Endpoint), lanes have no timer. A lane frees a large buffer as soon as that is
+//!   empty. Otherwise it checks its receive buffer only on a read and its send buffers only on a write, so a stalled
+//!   lane keeps them.
+//! - On tokio, a receiver that stops in the middle of a backlog keeps the buffer of that backlog until it has received
+//!   the rest, and a lane whose write is blocked keeps its send buffers.
 
 mod backoff;
 mod broadcast;
@@ -59,7 +94,7 @@ pub struct Config {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
     /// The previous secret, which is still accepted, so that a cluster can rotate its secret one
-    /// node at a time. Requires `secret`.
+    /// node at a time. At least 16 bytes. Requires `secret`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_secret: Option<Secret>,
     /// Whether this node is in the *roster*, the list of all live nodes, and keeps a copy of it. Off
@@ -168,25 +203,28 @@ impl core::fmt::Debug for Secret {
 #[serde(default, deny_unknown_fields)]
 pub struct ConnectionsConfig {
     /// The timeout for dialing one address. Default 1 s (Partisan's connect timeout). The tokio
-    /// driver waits at least 3 s, so that one lost packet does not fail a dial.
+    /// driver waits at least 3 s, so that one lost packet does not fail a dial. It must not be zero.
     ///
     /// An [`Endpoint`](crate::endpoint::Endpoint) tries one address at a time, and makes one deliberate
     /// exception so that it reaches a distant peer. After a dial has failed at all addresses, those that
     /// timed out get at least 3 s. That ends when one of them needs less than this timeout, or another connects.
+    /// Until then, a dead address delays the next one by as long.
     #[serde(with = "duration_text")]
     pub dial_timeout: Duration,
     /// The timeout for a handshake, counted from the opening of the connection. It also limits how
-    /// long calls, casts and signals wait for a member to connect, and for a lane to open. Default 5 s.
+    /// long calls, casts and signals wait for a member to connect, and for a lane to open. Default 5 s. It must not be
+    /// zero.
     #[serde(with = "duration_text")]
     pub handshake_timeout: Duration,
     /// The initial backoff after a failed dial. It doubles with each further failure. With jitter,
     /// the actual delay is between 50% and 100% of the backoff. Default 1 s (Partisan's
-    /// `connection_interval`).
+    /// `connection_interval`). It must not be zero.
     #[doc(alias = "min_backoff")]
     #[serde(with = "duration_text")]
     pub retry_least: Duration,
     /// The maximum backoff between two dials. Default [`AUTO_BACKOFF`](Self::AUTO_BACKOFF), written
-    /// `"auto"`: 30 s, but 5 s in a full mesh unless several sessions in a row have been shorter than that.
+    /// `"auto"`: 30 s, but 5 s in a full mesh unless several sessions in a row have been shorter than that. At least
+    /// `retry_least`.
     #[doc(alias = "max_backoff")]
     #[serde(with = "backoff")]
     pub retry_most: Duration,
@@ -199,12 +237,14 @@ pub struct ConnectionsConfig {
     /// The maximum size of a frame, excluding its length field, 1 KiB to 1 GiB. The node announces
     /// it in the handshake, and closes a connection on which a larger frame arrives. Default
     /// 16 MiB.
+    ///
+    /// The node checks this limit before it decompresses a frame. During the handshake, frames are limited to 64 KiB.
     pub max_frame: u32,
     /// The maximum number of accepted connections whose handshake is not complete. For each further
-    /// one the node closes [one of them](crate::driver::queues::Pending). Default 256.
+    /// one the node closes [one of them](crate::driver::queues::Pending). Default 256. The range is 1 to 1,048,576.
     pub max_pending: usize,
     /// The maximum number of connections of all kinds. At this limit, the node closes accepted
-    /// connections immediately and dials no others. Default 65,536.
+    /// connections immediately and dials no others. Default 65,536. The range is 1 to 16,777,216.
     pub max_connections: usize,
     /// Whether a message on a channel that the peer does not have is sent on `default` instead.
     /// Otherwise it fails. A message never changes its channel because a lane is down, since that
@@ -266,17 +306,21 @@ pub struct KeepAliveConfig {
     /// Whether the node sends pings. It always answers them. Default true.
     pub enabled: bool,
     /// How long a connection may be silent before the node sends a ping. The side that accepted the
-    /// connection waits a quarter longer, so that usually only one side sends pings. Default 3 s.
+    /// connection waits a quarter longer, so that usually only one side sends pings. Default 3 s. It must not be zero.
+    /// The other lanes, and the peers that this node does not watch in a large mesh, use a third of `lane_timeout` if
+    /// that is longer.
     #[serde(with = "duration_text")]
     pub idle_timeout: Duration,
-    /// How long the node waits for the reply to a ping before it sends the next one. Default 1.5 s.
+    /// How long the node waits for the reply to a ping before it sends the next one. Default 1.5 s. It must not be
+    /// zero.
     #[serde(with = "duration_text")]
     pub ping_timeout: Duration,
-    /// The number of unanswered pings after which the node closes the connection. Default 3.
+    /// The number of unanswered pings after which the node closes the connection. Default 3. The range is 1 to 255.
+    /// Application lanes get at least 4.
     pub max_attempts: u8,
     /// How long a lane other than `membership` may stay silent despite pings, before the node
     /// closes and redials it. Keep it long, because pings on these lanes queue behind large
-    /// messages. Default 72 s.
+    /// messages. Default 72 s. It must not be zero.
     #[serde(with = "duration_text")]
     pub lane_timeout: Duration,
 }
@@ -379,15 +423,15 @@ pub struct PluggableConfig {
     /// The membership strategy. Default: full mesh.
     pub strategy: StrategyConfig,
     /// The interval between two gossip rounds. In each round the node sends digests to some peers
-    /// and verifies all connections. Default 10 s (Partisan's `periodic_interval`).
+    /// and verifies all connections. Default 10 s (Partisan's `periodic_interval`). It must not be zero.
     #[serde(with = "duration_text")]
     pub gossip_interval: Duration,
     /// The number of random peers that a gossip round contacts, and to which the node forwards
-    /// membership changes. Default 3.
+    /// membership changes. Default 3. The range is 1 to 1,000.
     pub fanout: usize,
     /// The minimum interval between two batches of membership updates to the same peers. The first
     /// update is sent immediately, and further ones within this interval are batched. Default 100
-    /// ms.
+    /// ms. It must not be zero.
     ///
     /// It is also the minimum interval between writes of the stored state. A large state is written
     /// less often: every 2 s with 10,000 members. On tokio, `members()` may lag as long behind the
@@ -395,11 +439,11 @@ pub struct PluggableConfig {
     #[doc(alias = "update_interval")]
     #[serde(with = "duration_text")]
     pub news_interval: Duration,
-    /// How long the tombstone of a removed member is included in gossip digests. Default 1 h.
+    /// How long the tombstone of a removed member is included in gossip digests. Default 1 h. It must not be zero.
     #[serde(with = "duration_text")]
     pub removal_spread: Duration,
     /// How long the node keeps the tombstone of a removed member, to reject stale gossip about it.
-    /// Default 24 h.
+    /// Default 24 h. At least `removal_spread`.
     #[doc(alias = "tombstone_ttl")]
     #[serde(with = "duration_text")]
     pub removal_memory: Duration,
@@ -411,11 +455,11 @@ pub struct PluggableConfig {
     pub forget_after: Duration,
     /// The maximum number of members. At this limit, a new member replaces the one that has been
     /// down for the longest time. If all members are up, the node refuses the new one and counts
-    /// it. Default 10,000.
+    /// it. Default 10,000. The range is 1 to 1,048,576.
     pub max_members: usize,
-    /// The maximum number of tombstones. The oldest is evicted first. Default 10,000.
+    /// The maximum number of tombstones. The oldest is evicted first. Default 10,000. The range is 1 to 1,048,576.
     pub max_removals: usize,
-    /// The maximum number of concurrent joins. Further joins fail. Default 64.
+    /// The maximum number of concurrent joins. Further joins fail. Default 64. The range is 1 to 65,536.
     pub max_joins: usize,
 }
 

@@ -48,10 +48,10 @@ pub struct OnDemandConfig {
     /// drops can exceed the limit until another one is idle. Default 1,024.
     pub max_sessions: usize,
     /// The idle timeout: a session closes after this time without traffic, unless a monitor, link,
-    /// call or lease needs it. Default 60 s.
+    /// call or lease needs it. Default 60 s. It must not be zero.
     #[serde(with = "duration_text")]
     pub idle: Duration,
-    /// The timeout for finding a node and opening the session. Default 5 s.
+    /// The timeout for finding a node and opening the session. Default 5 s. It must not be zero.
     #[serde(with = "duration_text")]
     pub timeout: Duration,
     /// The maximum number of nodes whose addresses are cached, 1 to 1,048,576. On a cache miss, the

@@ -28,7 +28,8 @@ pub struct ProcessConfig {
     pub max_monitors: usize,
     /// The maximum number of links that each peer may have to processes of this node, 1 to
     /// 16,777,216. The limit also applies to links between processes of this node. A process that
-    /// asks for a further link gets an exit signal, and a linked spawn is refused. Default 524,288.
+    /// asks for a further link gets an exit signal, and a linked spawn is refused. Default 524,288. A local link counts
+    /// twice, once for each end.
     pub max_links: usize,
     /// The maximum number of active timers of processes, 1 to 16,777,216. A process that sets a
     /// further timer exits with [`ExitReason::SystemLimit`](crate::types::ExitReason::SystemLimit),

@@ -16,7 +16,7 @@ pub struct RelayConfig {
     /// can therefore reach a target that is `ttl + 1` hops away. Default 16, which is enough for
     /// partial views of thousands of nodes, and for small overlays that are still forming.
     /// Partisan's `relay_ttl` is 5, because only the TTL stops its flooding. Here a message crosses
-    /// each connection at most once in each direction.
+    /// each connection at most once in each direction. A message without a known route is flooded this far.
     pub ttl: u8,
     /// The maximum number of senders that the node tracks, 1 to 65,536. For each one it stores the
     /// return path and which messages have arrived. It evicts the least recently active sender,

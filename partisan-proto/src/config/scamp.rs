@@ -31,15 +31,15 @@ pub enum StrategyConfig {
 pub struct ScampConfig {
     /// How many additional copies of a subscription a contact sends, besides one to each node in
     /// its view. With more copies, views are larger and the overlay survives more failures. Default
-    /// 5 (Partisan's `scamp_c`).
+    /// 5 (Partisan's `scamp_c`). The range is 0 to 100.
     pub copies: usize,
     /// After this number of hops, the next node must keep the subscription. Default 100. Most
-    /// subscriptions are kept earlier, with the probability that the paper gives.
+    /// subscriptions are kept earlier, with the probability that the paper gives. The range is 1 to 10,000.
     pub hop_limit: u16,
     /// After this number of periods without a heartbeat, a node considers itself isolated and
-    /// subscribes again. Default 10 (Partisan's `scamp_message_window`).
+    /// subscribes again. Default 10 (Partisan's `scamp_message_window`). The range is 1 to 1,000,000.
     pub window: u32,
-    /// How long a node in the view may be unreachable before this node drops it. Default 75 s.
+    /// How long a node in the view may be unreachable before this node drops it. Default 75 s. It must not be zero.
     #[serde(with = "duration_text")]
     pub dead_after: Duration,
     /// How long a subscription lasts. After that, nodes drop it from their views. The subscriber
@@ -47,7 +47,7 @@ pub struct ScampConfig {
     #[serde(with = "duration_text")]
     pub lease: Duration,
     /// The number of random hops that a new subscription travels from its contact before a node
-    /// processes it (the indirection of the paper).
+    /// processes it (the indirection of the paper). The range is 0 to 1,000.
     ///
     /// Without indirection, views become several times too large if all nodes join through one
     /// contact. With it, views are somewhat too small if the contacts are random. Default 3. If all
@@ -55,7 +55,7 @@ pub struct ScampConfig {
     /// paper's `(c + 1) ln n`, for 100, 200 and 1,000 nodes. Longer walks lead back to the contact.
     pub indirection: u16,
     /// The maximum size of the view. At this limit, the node forwards subscriptions instead of
-    /// keeping them. Default 1,000.
+    /// keeping them. Default 1,000. The range is 1 to 65,536.
     pub max_view: usize,
 }
 
