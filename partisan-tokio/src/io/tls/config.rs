@@ -14,6 +14,23 @@ use crate::types::error::StartError;
 /// Nothing here is required. Nodes with a shared secret encrypt their connections without
 /// certificates.
 ///
+/// # The secret
+///
+/// The secret comes from `--secret-file`, the setting `secret_file` or `config.secret`, or the variable
+/// `PARTISAN_SECRET` or `PARTISAN_SECRET_FILE`. The flag takes precedence over the variables. In Rust, use
+/// `Settings::secret_file` or a `SettingsFile`.
+///
+/// An empty secret, a placeholder such as `${PARTISAN_SECRET}`, and a certificate with neither a secret nor a CA are
+/// errors. Errors about the settings omit text that might be a misplaced secret.
+///
+/// In the handshake, both nodes send a *proof* that they know the secret. The proofs are bound to the TLS session, so a
+/// man in the middle cannot relay them. They also cover whether each node offered encryption, so an on-path attacker
+/// cannot force plaintext.
+///
+/// An attacker who connects to a node, or poses as one, obtains a proof and can run an offline dictionary attack on it.
+/// Proofs on encrypted connections use PBKDF2 with 100,000 rounds, which slows that attack down. The secret
+/// authenticates unencrypted connections too, but their proofs do not use PBKDF2.
+///
 /// # Files
 ///
 /// A file may mix PEM, DER and comments, such as the output of `openssl x509 -text`. The parser
@@ -148,7 +165,7 @@ pub struct TlsConfig {
     /// detect that, the node needs every issuer in between, in `authority` or in its own chain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revocation_list: Option<PathBuf>,
-    /// How often the files are reloaded. Default 5 s.
+    /// How often the files are reloaded. It must not be zero. Default 5 s.
     #[serde(with = "duration_text")]
     pub reload_interval: Duration,
 }
