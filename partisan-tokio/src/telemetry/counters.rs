@@ -32,6 +32,11 @@ pub(crate) fn failures(all: &NodeCounters) -> [Failure; 11] {
 
 impl NodeCounters {
     /// All counters by name, as `partisan ctl counters` shows them.
+    ///
+    /// [The manual](crate::manual::operations#counters-to-alert-on) says which ones to alert on. Each of those is the
+    /// field of the same name, here or in `protocol`, with three exceptions: `broadcasts_missed` is
+    /// `protocol.broadcast.missed`, `broadcast_skips` is `protocol.broadcast.skipped`, and `reliable_expired` is
+    /// `protocol.delivery.expired`.
     #[must_use]
     pub fn named(&self) -> BTreeMap<&'static str, u64> {
         let failures = failures(self).map(|(_, name, count)| (name, count));

@@ -16,6 +16,44 @@ use crate::driver::status::Status;
 use crate::io::tls::UNCOVERED;
 
 /// Why a node is not healthy, or not ready.
+///
+/// # Panics inside a node
+///
+/// A node that cannot go on after a panic ends, and is then [`Stopped`](Self::Stopped). The methods of a node that has
+/// ended return their usual errors, such as `NodeError::Stopped`, and none of them panics.
+///
+/// | Where the panic happens | What follows |
+/// |---|---|
+/// | The event loop, including a custom manager; a listener; the task that runs discovery or reloads certificates; the task of a `Service` | The node ends as by `Node::abort`. If it can, it logs the task and the panic: "the event loop panicked, so the node has to stop". |
+/// | The task of a connection or of a dial | That connection or dial fails, and the node dials again. |
+/// | A write to the `state_dir` | That write has failed, and the node retries it. |
+/// | A process, a server or a function | That process exits, or that call fails, with the reason `Panicked`. |
+/// | An interposer, a broadcast store, the cost oracle or a discovery provider | The node logs the panic, and keeps using the value. |
+/// | The `Drop` of any of these values | Only the value's owner is affected. The node keeps running, or finishes its shutdown. |
+/// | The event loop of an [Erlang node](crate::manual::erlang_clusters) | That node logs the panic and stops, and its methods return `Stopped`. A native node beside it keeps running. |
+/// | Your `tracing` subscriber, while it logs a report of a server or one of the panics above | That log line is lost. |
+///
+/// `Service::run` resumes the panic that has ended the node, so the program exits with 101. The `partisan` command
+/// exits with 1. Nothing is resumed after `abort`, a dropped runtime or a simulated crash.
+///
+/// With `panic = "abort"`, every panic ends the program at once. That includes the panic with which tokio reports that
+/// its blocking pool cannot start a thread. Otherwise the node catches that one: a start then returns the error
+/// `NoThread`, and a write is retried.
+///
+/// # A failing disk
+///
+/// The node retries a failed write of its membership or of its fencing token until it succeeds. Meanwhile
+/// [`Node::health`] fails with the cause, and the log names each cause once a minute.
+///
+/// - A write that has not ended after 10 s causes one warning, and the node is unhealthy until it ends. A stalled write
+///   does not change [`Node::ready`] or [`Node::live`].
+/// - [`Node::abort`] waits for a write of the membership for `driver.shutdown_grace`, but at least 5 s, and
+///   [`Node::shutdown`] as long within its deadline. Then they log that it is not stored, and begin no further write.
+///   They do not wait for the write of a fencing token.
+/// - The directory stays locked until the write ends, so a restart can fail with `StartError::StateInUse`.
+/// - Dropping the runtime waits for a write that has begun, and so does the end of `main`.
+/// - The node does not create a deleted state directory again, because its lock has gone with it. A new directory that
+///   you create by hand has no lock.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum HealthError {
@@ -104,6 +142,10 @@ impl Node {
     ///
     /// Use this for alerting. Do not restart a node because this fails, since a restart does not
     /// restore connectivity.
+    ///
+    /// This check counts the connected voters, and does not try to get a lease. If voters hang or are partitioned, it
+    /// therefore passes until failure detection has disconnected them, which takes 7.5 to 10 s by default. The node can
+    /// be refused a lease, or lose one, before that.
     ///
     /// # Errors
     /// [`HealthError`], the most serious one.

@@ -151,7 +151,8 @@ impl Node {
     /// even if the node's runtime hangs.
     ///
     /// The endpoints are read-only and have no authentication. Anyone who can reach the address can
-    /// read the probes and the metrics, which name peers, channels, servers and some topics and groups.
+    /// read the probes and the metrics, which name peers, channels, servers, functions, and some mailboxes,
+    /// topics and groups.
     /// The live page and its JSON also list server keys, so a client beyond loopback gets them only with
     /// [`HttpOptions::public_page`]. A proxy on the same machine counts as loopback.
     ///
@@ -169,7 +170,17 @@ impl Node {
     /// # }
     /// ```
     ///
+    /// # Limits
+    ///
+    /// The server keeps up to 128 connections open. Each serves one request, and lasts at most 10 s. At the limit, the
+    /// node warns, and closes [an old connection](partisan_proto::driver::queues::Pending) of the address that has the
+    /// most, or else the new connection.
+    ///
     /// # The live page
+    ///
+    /// The page shows the overview, the host of each shard, and this node's broadcast tree, peers, channels and recent
+    /// events. It reads them from `/state.json`, `/overlay.json` and `/shards.json`, whose format is unstable. For the
+    /// last two, the node queries its peers at most every 5 s.
     ///
     /// Cluster-wide totals are marked "at least" or "none seen" if a node has not answered or is
     /// unknown.
@@ -196,14 +207,15 @@ impl Node {
     /// without `@` counts as a host. Other names get 403, which prevents DNS rebinding attacks, and
     /// the node logs the first refusal. For `/health`, `/ready` and `/live`, they get the status without a
     /// body, because Envoy sends the name of its cluster. A request without the header gets 400, unless it is
-    /// an HTTP/1.0 request for one of these, such as HAProxy's health check.
+    /// an HTTP/1.0 request for one of these, such as HAProxy's `option httpchk GET /ready`.
     ///
     /// Behind a load balancer, the counters of different nodes alternate. The live page notices
     /// that, and says so.
     ///
     /// # Failing and slow keys
     ///
-    /// The live page shows the five most often failing and the five slowest keys of all nodes.
+    /// The live page shows the five most often failing and the five slowest keys of all nodes. The overview flags
+    /// failing keys, and keys whose backlog may take a second or more to clear.
     ///
     /// # Errors
     /// [`StartError`] `AddressInUse`, `Unresolved` or `Bind`.
