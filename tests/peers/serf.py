@@ -5,6 +5,7 @@
 
 It needs Linux and Debian's package `serf`. Each system runs in a network namespace of its own, whose
 loopback counters give the bytes, IP headers included. A node knows of an event when it prints it.
+Each node is an OS process. Its memory is its PSS, which divides shared pages, such as the code, among the processes.
 """
 
 import argparse

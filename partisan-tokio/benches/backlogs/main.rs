@@ -9,6 +9,23 @@
 //! It needs 64-bit Linux and valgrind. `-- --only TEXT` selects the paths whose names contain the
 //! text. As in `counts`, the program runs itself under callgrind, on one thread and in virtual
 //! time.
+//!
+//! The backlogs have 160 and 16,000 items. Their paths cover a handler's awaits on tokio and in an `Endpoint`, exits
+//! beside many subscribers, event handlers, and a waiting `receive_match`.
+//!
+//! The crowds have 40 to 3,000 waiters: slow clients, a lost client among many with open calls, topics that wait for
+//! one mailbox, full subscribers and group members, paused senders, and readable processes of an `Endpoint`.
+//!
+//! # Costs that still grow
+//!
+//! - A new call of `receive_match` tests each input that earlier calls have skipped, as in Erlang.
+//! - A topic that waits for a full mailbox retries ten times a second, so that it notices a subscriber that has left.
+//! - On tokio, the event loop retries every lane with waiting calls to drop the replies that have expired: at most once
+//!   a second, and in each turn of a shutdown.
+//! - At each renewal of its lease, a shard whose keyed servers have recently worked checks all of them for a handler
+//!   that blocks its thread.
+//! - In each turn, an `Endpoint` checks every connection that a full receiver blocks, and polls every actor that awaits
+//!   something outside its context.
 
 #[path = "../harness/arguments.rs"]
 #[allow(dead_code, reason = "other benchmarks use the rest")]

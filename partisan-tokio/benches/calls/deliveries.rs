@@ -2,6 +2,9 @@
 //!
 //! Each sender sends its next message when the previous one is queued (plain) or acknowledged.
 //! Plain messages count only on arrival, so that filling a queue does not count as throughput.
+//!
+//! In the pipelined rows, each sender instead keeps many messages in flight with `Node::begin_reliable`, and awaits the
+//! acknowledgment of each later.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -13,6 +13,36 @@
 //! virtual clock, and communicate over loopback TCP, so the counts include both ends and do not
 //! depend on the machine's load. They exclude the kernel, cache misses and contention, which the
 //! other benchmarks measure.
+//!
+//! The instruction counts of two runs agree within 1 %, or within 4 % for `broadcast`. Half of a typed call is its
+//! self-describing encoding.
+//!
+//! | Name | One operation |
+//! |---|---|
+//! | `message` | a 64-byte message to another node |
+//! | `call-gen-server` | a local call with a number, by one of 64 callers |
+//! | `call-async-server` | the same call to an `AsyncServer` |
+//! | `call-enum` | a local call with a self-describing enum |
+//! | `call-typed` | the same call through `#[interface]` |
+//! | `call-from-handler` | a local call that the handler of an `AsyncServer` makes through its context |
+//! | `call-remote` | a call to an `AsyncServer` on another node, by one of 64 callers |
+//! | `call-remote-alone` | the same call by a single caller |
+//! | `call-remote-order` | a remote call through `#[interface]`, with an order of three lines |
+//! | `keyed-local` | a local call to one of 64 keyed `AsyncServer`s |
+//! | `keyed-awaiting` | a local keyed call whose handler is suspended once |
+//! | `keyed-remote` | a keyed call from another node |
+//! | `publication` | a publication to one of 1,000 topics, each with one remote subscriber |
+//! | `publication-fresh` | a publication to one remote subscriber, with the opening of its handle |
+//! | `publication-unheard` | the same without a subscriber |
+//! | `pattern` | a publication to one of 1,000 topics, which match one remote pattern |
+//! | `match-among-3` | finding the one of three patterns that matches a name |
+//! | `match-among-100000` | the same among 100,000 patterns |
+//! | `group-message` | a `Group::send` to one remote member |
+//! | `broadcast` | a broadcast to four nodes |
+//! | `stream` | a 4 KiB write to a stream |
+//! | `process` | a process that starts and ends |
+//! | `endpoint-message` | a 64-byte message between two `Endpoint`s, whose bytes travel in memory |
+//! | `endpoint-call` | a local call with a number in an `Endpoint` |
 
 mod callgrind;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]

@@ -2,6 +2,12 @@
 //!
 //! Each size runs in a separate process, because the allocator retains freed memory. There are two
 //! nodes, and the results are their total.
+//!
+//! The followers of `follow_shared` run on one node. Memory is resident memory. Most of a topic's memory belongs to two
+//! processes, its subscriber and its forwarder, with their mailboxes and monitors.
+//!
+//! The growth factors of a group are imprecise, because some steps of its smaller run take only milliseconds. Each row
+//! also includes the nodes' background work. During the picks, the second node is still receiving the members' values.
 
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -9,6 +9,8 @@
 //! are medians over the rounds. A message counts when a receiver has decoded it. CPU time includes
 //! the kernel. The benchmark fails if a message is lost.
 //!
+//! A broadcast moves work from the sender to the receivers, so their shared thread limits it here.
+//!
 //! `docs/performance.md` has the figures.
 
 mod growth;

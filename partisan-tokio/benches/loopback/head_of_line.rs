@@ -6,6 +6,9 @@
 //!
 //! The percentiles are those of the pings of all rounds. A spread is the lower and the upper
 //! quartile of the ratios of single rounds.
+//!
+//! On a channel of its own, the nodes' median is about that of an idle connection, or half of it under the heaviest
+//! load. The baseline's median already halves at a share of 75 %, which is why the ratio of that row is high.
 
 use crate::MEBIBYTE;
 use crate::harness::{Latency, Plan, Table, figure, text};

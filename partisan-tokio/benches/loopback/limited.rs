@@ -5,6 +5,10 @@
 //! do as many bare connections as there are lanes. Each lane has two senders, or 16 of acknowledged
 //! messages, which make a backlog of 2 s. Each monotonic key offers the rate of one lane. A row
 //! warms up for ten times `--millis`, and is then measured once, for as long.
+//!
+//! The relay's limit keeps the CPU from being the bottleneck. Plain messages, acknowledged messages and function calls
+//! in either direction all carry as much as the bare connections. With four lanes, the eight senders of monotonic
+//! values have one key each. These keys hash to only three lanes, so the fourth stays idle.
 
 use std::error::Error;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -5,6 +5,11 @@
 //! Calls arrive at a constant rate, up to many times the capacity of the server or its link.
 //! `--seconds N` sets the length of each load spike. `--server PROGRAM` runs the server from
 //! another build of this benchmark.
+//!
+//! The slow server is an `AsyncServer` that sleeps for 10 ms per call, and its callers time out after 1 s. The slow
+//! link carries 20 kB replies at 2 MB/s, and its callers time out after 5 s. Calls are not retried. The offered load
+//! and the goodput are relative to the measured capacity. After the spike, the load drops to half the capacity, and
+//! recovery is the time until all calls succeed again.
 
 #[path = "../harness/mod.rs"]
 mod harness;

@@ -7,6 +7,9 @@
 //! the latency of calls that arrive at half that rate, whether or not earlier ones have finished.
 //! The numbers are medians of the rounds. The run fails if a call fails or a publication is lost.
 //!
+//! The caller calls all keys in turn. There are seven rounds of 1 s. Latency counts from when a call was due, so it
+//! includes up to a millisecond of timer delay in the load generator.
+//!
 //! `docs/performance.md` has the figures.
 
 #[path = "../harness/mod.rs"]

@@ -1,5 +1,7 @@
 //! Compares processes of one node with the actors of ractor and kameo, and with a bare tokio task:
 //! calls and casts per second to one server, from 1, 16 and 64 senders. All use their defaults.
+//!
+//! The calls and casts have no arguments. An argument would cost Partisan one more allocation.
 
 mod bare;
 mod idle;

@@ -8,6 +8,16 @@
 //! A message counts when the application at a receiver has it, and a run fails if one is lost. The CPU
 //! time is that of all these processes, including the kernel. It is read from
 //! `/proc`, in steps of 10 ms.
+//!
+//! `nats-server` is an OS process too. By default, a round lasts 300 ms.
+//!
+//! In Partisan, consecutive broadcasts share a frame, a mailbox entry and a task wake-up, and so do consecutive
+//! publications to one topic. With 1,000 topics in turn, a receiver can merge the publications of each topic only while
+//! it has a backlog. Otherwise each publication wakes the task of its subscriber, whereas Zenoh's subscribers are
+//! callbacks that need no wake-up.
+//!
+//! In the rows with patterns, each system uses its own wildcards. Zenoh's receivers also declare the published names in
+//! advance, without which they compare each message with every subscription.
 
 pub(crate) mod chart;
 mod flow;

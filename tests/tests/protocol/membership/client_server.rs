@@ -223,7 +223,7 @@ fn a_star_recovers_from_each_operation_and_ends_balanced() {
     }
 }
 
-/// The nightly tier has the default limit of 10,000 members.
+/// The nightly tier has the default limit of 10,000 members, and takes about 20 s.
 #[test]
 #[ignore = "long tier"]
 fn a_large_star_is_back_a_minute_after_an_outage() {

@@ -137,7 +137,7 @@ fn a_mesh_that_starts_at_once_knows_all_its_nodes_within_three_seconds() {
     });
 }
 
-/// Prints the figures of docs/performance.md.
+/// Prints the figures of docs/performance.md. It takes under four minutes.
 #[test]
 #[ignore = "long tier"]
 fn nightly_a_thousand_nodes_agree_and_soon_learn_of_tags_and_a_crash() {

@@ -10,6 +10,8 @@
 //! PARTISAN_SIM_PLAN=all \
 //!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture gray::
 //! ```
+//!
+//! Where a row of `docs/performance.md` covers two faults, it shows the higher figures.
 
 mod detours;
 mod plan;
