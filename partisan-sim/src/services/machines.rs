@@ -120,6 +120,7 @@ impl Simulation {
     /// processes, such as those of `Node::spawn`, end too. **A task from `tokio::spawn` survives.**
     /// It loses the network and the disk, but can still write to a database that the test keeps in
     /// memory. So it may finish work that a real crash would lose, and the test passes wrongly.
+    /// It may also panic or spin on the errors of the network and the disk.
     pub fn crash(&self, node: NodeId) {
         self.0.network.crash(node);
         self.abort_program(node);

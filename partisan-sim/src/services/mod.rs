@@ -32,6 +32,57 @@
 //! runtimes would have to step through every millisecond in lockstep, because a runtime does not
 //! expose when its next timer is due. The drawback is that tasks spawned by a program outlive its
 //! crash, which can hide lost data: see [`Simulation::crash`].
+//!
+//! # Faults
+//!
+//! [`Simulation::trouble`] injects these classes at random:
+//!
+//! | Class | Effect |
+//! |---|---|
+//! | `Crash` | A machine from [`Simulation::start`] loses power, or its program is killed. It restarts later. |
+//! | `Partition` | Nothing passes between two groups of nodes, in both directions or in one. |
+//! | `BlackHole` | All traffic to a node is blocked. |
+//! | `Clog` | The traffic from one node to another is blocked. |
+//! | `Cut` | The connections of two nodes break. |
+//! | `Slow` | A link carries a few KB a second. |
+//!
+//! To inject a specific fault into a machine, call [`Simulation::crash`], [`Simulation::kill`] or
+//! [`Simulation::restart`]. For a link, call `SimulatedNetwork::cut`, `cut_one_way`, `reset` or `slow` on
+//! [`Simulation::network`]. Its `heal` undoes the cuts, and its `node` returns the node that currently runs on a
+//! machine.
+//!
+//! [`Simulation::trouble_with`] adds the classes of [`ServiceFault`]:
+//!
+//! | Class | To inject it yourself |
+//! |---|---|
+//! | `Pause` | `SimulatedNetwork::pause`, `resume` |
+//! | `Stop` | [`Simulation::stop`], [`Simulation::restart`] |
+//! | `RollingRestart` | [`Simulation::restart_in_turn`], [`Simulation::restart_in_order`] |
+//! | `ClockJump` | `SimulatedNetwork::set_wall_clock` |
+//! | `Bulk` | [`Simulation::flood`] |
+//! | `Receiver` | `SimulatedNetwork::pause_receivers`, `resume_receivers` |
+//! | `Rush` | [`Simulation::rush`] |
+//! | `Suspend` | `SimulatedNetwork::suspend`, `resume` |
+//! | `Absence` | `SimulatedNetwork::cut`, `heal` |
+//! | `Lasting` | [`Simulation::degrade`], with a [`LastingFault`] |
+//!
+//! # Deployments
+//!
+//! `SimulatedNetwork::set_resolver` answers the lookups of `join` and `[discovery] dns`. `set_router` decides which
+//! machine an address leads to, as a load balancer or NAT does.
+//!
+//! `set_region_latency` and `limit_region_bandwidth` describe the link between two regions. A later call also changes
+//! open connections, so a test can slow the link down in the middle of a run. Regions are not faults: `heal` and
+//! `trouble` leave them in place, and a sweep keeps them while it shrinks a failure. To partition two regions, `cut`
+//! each pair of their nodes. To limit all that one machine sends, call `limit_uplink`.
+//!
+//! # Differences from production
+//!
+//! - Connections are not encrypted, but nodes with a secret still prove it to each other.
+//! - The limit of 256 KiB in flight on a connection applies whatever a stream's window is.
+//! - Only a `Suspend` stops a node's monotonic clock.
+//! - The work of `behaviour::spawn_blocking` takes no virtual time, and must not wait for a task.
+//! - `Node::disk` is a simulated disk, on which the node stores its own state too.
 
 mod frames;
 mod lasting;

@@ -56,6 +56,10 @@ const DIFFERENCE: &str = "two runs with this seed differ: some code takes time, 
 /// service gets time, randomness or an ordering from outside the simulation, and the sweep shows
 /// the first message that differs. Any other failure, in any run and for any seed, takes priority.
 ///
+/// Even tokio has such randomness: a `tokio::sync::watch` wakes its waiting tasks in a random order. If a library has
+/// settings for its own randomness, draw them from a [`Stream`](crate::draw::Stream) with the run's
+/// [seed](Simulation::seed).
+///
 /// A panic in a handler or a task fails the run, unless you [allow it](Sweep::allow_panics), or
 /// the task may have [outlived its machine](Sweep::fail_on_panics). For those, the sweep prints a
 /// warning with the number of panics, and the seed and text of the first.
@@ -231,7 +235,7 @@ impl Sweep {
     }
 
     /// Includes the library's own messages, such as membership traffic and lease votes, in the
-    /// report and the picture.
+    /// report and the picture. To see pings too, [filter](Sweep::filter) with `kind=all`.
     #[must_use]
     pub const fn with_library_messages(mut self) -> Self {
         self.has_library = true;

@@ -67,6 +67,9 @@ const HANDLER_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// other process exists, so [`AsyncContext::call`](partisan_tokio::behaviour::AsyncContext::call)
 /// fails with `NoProcess`, and outgoing messages are dropped.
 ///
+/// The closure of a fake `Keyed` sees each key and call. A fake `PubSub` shows publications with `take_published`,
+/// messages to groups with `take_sent`, and joins with `Group::processes` and `Group::values`.
+///
 /// The server runs only inside the methods of this type. Each returns once no handler is running,
 /// and advances tokio's clock as far as the handlers need. Messages are serialized as in a cluster.
 ///
