@@ -29,6 +29,25 @@
 //! | call, monitor, use streams | [`attach`](Endpoint::attach), [`act`](Endpoint::act), [`receive`](Endpoint::receive) |
 //! | shut down | [`stop`](Endpoint::stop), [`retire`](Endpoint::retire), [`is_stopped`](Endpoint::is_stopped) |
 //!
+//! # Cluster services
+//!
+//! Poll your requests and listeners on every tick, or only when [`Endpoint::poll_event`] reports them.
+//!
+//! | Service | Handle | Operations |
+//! |---|---|---|
+//! | Topics | `Topic::new` | Request `publish` or `has_subscribers`. Listen to `events`. |
+//! | Patterns | `Pattern::new` | Listen to `events`. |
+//! | Groups and presence | `Group::new` | Request `join`, `join_with`, `leave`, `processes`, `values` or `pick`. Listen to `changes` or `messages`. Send with `send_to_group` or `offer_to_group`. |
+//! | Any member of a group | `Group::any` | Request `call`. If the call fails without having run, it is retried on another member. `spread` and `balanced` choose the member as on tokio. |
+//! | Cluster names | `GlobalName::new` | Request `register`, `unregister` or `whereis`. |
+//! | Leases | `Endpoint::leases`, which a voter must call right after it starts | Request `hold` or `holder`, and `fence` or `release` on a `Lease`. Validate with `check_lease`. |
+//! | Keyed servers | `Endpoint::leases` and `start_keyed` on a host, `keyed_client` elsewhere | Request `call`. |
+//!
+//! # Size
+//!
+//! With all cluster services, an endpoint needs a few megabytes of code, several hundred kilobytes of heap and tens of
+//! kilobytes of stack.
+//!
 //! # Memory is bounded in both directions
 //!
 //! A send fails if its queue is full, and [`EndpointEvent::Writable`] says when to retry. Actors
@@ -528,7 +547,8 @@ impl Endpoint {
 
     /// Starts a graceful shutdown: shards move to other hosts, processes exit, the node notifies
     /// its peers, and connections flush their queues. The node remains a member of its cluster.
-    /// Keep running the loop until [`Endpoint::is_stopped`].
+    /// Keep running the loop until [`Endpoint::is_stopped`]. From this call on, [`Endpoint::check_ready`] reports that
+    /// the node is not ready.
     pub fn stop(&mut self, now: Instant) {
         self.set_time(now);
         self.readiness.on_stop();

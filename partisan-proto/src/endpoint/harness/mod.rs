@@ -71,6 +71,12 @@ use crate::wire::{ControlMessage, Custom};
 /// The nodes connect before the input is read, because a fuzzer would never produce a valid
 /// handshake. For the same reason, calls and casts are generated as values of the server's types.
 /// Replies are not fed back into later calls, so a client never presents a token that it was given.
+///
+/// The harness has no tokio runtime, so `tokio::time::sleep` and other tokio timers panic in it. Use `cx.sleep` and the
+/// other timers of `AsyncContext`. It does not start keyed servers.
+///
+/// To write your own harness, use the `Arbitrary` implementations of `Event`, `Command` and `wire::Frame`. Settings and
+/// `NodeOptions` do not implement it.
 #[derive(Default)]
 #[doc(alias = "fuzzing")]
 pub struct Harness {
@@ -168,7 +174,8 @@ impl Harness {
     /// A supervisor has the name itself, unless a descendant claims it with `ChildSpec::name` in the first
     /// few seconds. The nodes are then set up a second time.
     ///
-    /// For an `#[interface]` trait, add `#[derive(Arbitrary)]` below that attribute.
+    /// For an `#[interface]` trait, add `#[derive(Arbitrary)]` below that attribute. The arguments of its methods must
+    /// implement `Arbitrary`, or be `Bytes`, alone or in an `Option` or a `Vec`.
     #[must_use]
     pub fn server<P: Protocol, A: Actor + 'static>(
         self,
@@ -251,7 +258,8 @@ impl Harness {
     }
 
     /// Removes steps from a failing input for as long as `is_failing` still holds.
-    /// Returns the shorter input, whose few steps [`Harness::describe`] can list.
+    /// Returns the shorter input, whose few steps [`Harness::describe`] can list. A random input of 1,000 bytes has
+    /// well over a hundred steps, of which usually fewer than ten remain.
     ///
     /// `is_failing` typically calls [`Harness::run`] within `catch_unwind`, or checks the network
     /// that it returns. If the code may have several bugs, let it compare the panic's message, or the
