@@ -410,7 +410,7 @@ impl Group {
 
 impl MemberChanges {
     /// Receives the next change. Returns `None` once the node has stopped, or its shutdown
-    /// [has begun to stop processes](crate::manual::shutdown#supervised-children-at-a-shutdown).
+    /// [has begun to stop processes](crate::manual::shutdown#when-a-node-stops).
     ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no change is lost.

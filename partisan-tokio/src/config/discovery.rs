@@ -35,7 +35,7 @@ pub struct DiscoveryConfig {
     #[serde(with = "resolvers_text")]
     pub resolvers: Vec<SocketAddr>,
     /// The maximum interval between lookups. A DNS name is looked up sooner if its records have a
-    /// shorter TTL, but at most once a second. Default 10 s.
+    /// shorter TTL, but at most once a second. It must not be zero. Default 10 s.
     #[serde(with = "duration_text")]
     pub every: Duration,
 }

@@ -21,6 +21,9 @@ const MIN_STORE_GRACE: Duration = Duration::from_secs(5);
 
 /// The limits of the driver. They bound its queues, with the three exceptions below.
 ///
+/// Durations must not be zero. `mailbox_messages` can be 1 to 1,073,741,824, `mailbox_bytes` 1 to 64 GiB, and
+/// `overflow_bytes` 0 to 64 GiB. `accept_backlog` and `event_queue` can be 1 to 1,048,576.
+///
 /// # Memory beyond these limits
 ///
 /// A queued message can keep its whole read buffer alive. In the worst case, a mailbox therefore
