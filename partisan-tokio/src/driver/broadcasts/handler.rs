@@ -20,10 +20,11 @@ use partisan_proto::{Event, NodeSpec};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
+use tracing::Span;
 
 use crate::driver::event_loop::LoopEvent;
 use crate::io::{CallbackTask, NodeRuntime, unless_moved};
-use crate::types::panics::{catch, caught};
+use crate::types::panics::{Contained, catch, caught, in_current_span, in_span};
 use crate::types::sync::Mutex;
 
 /// Queue capacity of a store or oracle for exchanges, cost queries and queries that have timed out.
@@ -132,6 +133,8 @@ enum Job {
 #[derive(Debug)]
 pub(crate) struct QueryHandlers {
     runtime: NodeRuntime,
+    /// The node's span. The application registers from outside it.
+    span: Contained<Span>,
     deadline: Duration,
     /// The core's limit on pending queries to stores.
     max_questions: usize,
@@ -145,6 +148,7 @@ impl QueryHandlers {
         let runtime = NodeRuntime::current();
         Self {
             runtime,
+            span: Contained::new("a span", Span::current()),
             deadline,
             max_questions,
             stores: Mutex::default(),
@@ -167,7 +171,7 @@ impl QueryHandlers {
         let (sender, jobs) = mpsc::channel(self.max_questions + MAX_EXTRA_JOBS);
         stores.insert(handler, sender);
         let responder = self.responder(name, events);
-        let task = self.runtime.spawn_callback(Box::pin(serve_store(store, jobs, responder)));
+        let task = self.spawn(serve_store(store, jobs, responder));
         Some(Registration { query_handlers: Arc::clone(self), handler: Some(handler), _task: task })
     }
 
@@ -185,8 +189,12 @@ impl QueryHandlers {
         let (sender, jobs) = mpsc::channel(MAX_EXTRA_JOBS);
         *slot = Some(sender);
         let responder = self.responder("the cost oracle", events);
-        let task = self.runtime.spawn_callback(Box::pin(serve_oracle(oracle, jobs, responder)));
+        let task = self.spawn(serve_oracle(oracle, jobs, responder));
         Some(Registration { query_handlers: Arc::clone(self), handler: None, _task: task })
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> CallbackTask {
+        self.runtime.spawn_callback(Box::pin(in_span(Span::clone(&self.span), Box::pin(task))))
     }
 
     fn responder(&self, name: &str, events: mpsc::Sender<LoopEvent>) -> Responder {
@@ -358,11 +366,11 @@ async fn serve_store(
 
                 // An exchange runs in its own task, so that the store still answers queries.
                 let responder = responder.clone();
-                let task = exchanges.spawn(async move {
+                let task = exchanges.spawn(in_current_span(async move {
                     let result = catch(work).await.unwrap_or(ExchangeResult::Failed);
                     responder.respond(id, Response::ExchangeEnded(result)).await;
                     exchange
-                });
+                }));
                 running.insert(exchange, task);
             }
             Some(Job::Ask(id, question)) => {
