@@ -5,10 +5,29 @@
 //! (`"10s"`, `"1500ms"`). Unknown keys are errors. [`Config::validate`] checks the ranges and
 //! combinations of values. A [`Node`](crate::Node) with an invalid configuration does not start.
 //!
-//! # Fixed limits on memory
+//! # Limits on memory
 //!
-//! The manual's page on configuration lists the queues whose size a setting controls. No setting changes the following
-//! limits. To estimate a node's peak, add those that your application can reach at the same time.
+//! Queues allocate memory as they fill. To estimate a node's peak with the default settings, add up those that your
+//! application can fill at the same time. The `driver` settings are those of `partisan-tokio`.
+//!
+//! | For each | Worst case | Setting |
+//! |---|---|---|
+//! | lane, for sending | 1 MiB with one busy traffic class, or 2.8 MiB with all, plus one message per class. The buffers can take twice that. | `driver.lane_queue_bytes` |
+//! | lane, for receiving | 1.3 MiB of read buffers, or the size of a larger incoming frame. The buffer for that frame can take twice its size until it shrinks. | `driver.read_chunk`, `connections.max_frame` |
+//! | lane, while calls wait for it | 256 MiB of requests, 256 MiB of stream chunks and 512 MiB of replies | `calls.max_waiting_bytes` |
+//! | peer | 32 MiB of signals; 64 MiB of its ordered messages that wait for earlier ones | `driver.signal_queue_bytes`, `delivery.max_outstanding_bytes` |
+//! | mailbox, process, subscriber or topic with a subscriber | 16 MiB, and about 60 bytes for each of 65,536 messages. This can double while the receiver processes a batch that it has dequeued. | `driver.mailbox_bytes`, `driver.mailbox_messages` |
+//! | stream | 1.5 MiB at the sender and 1 MiB at the receiver | `StreamListener::set_window` |
+//! | causal label | 64 MiB of messages that wait for earlier ones | `delivery.max_outstanding_bytes` |
+//! | node, for mailbox overflow | 256 MiB | `driver.overflow_bytes` |
+//! | node, for the event loop's input | 16 MiB | `driver.loop_bytes` |
+//! | node, for broadcasts | 18 MiB in the cache, about as much for the unacknowledged broadcasts of other nodes, and 19 MiB for its own. It can be more in rare cases. | `broadcast.cache.bytes` |
+//! | node, for unacknowledged messages | 128 MiB, of which one peer gets at most half | `delivery.max_outstanding_bytes` |
+//!
+//! A queued message can keep its whole read buffer alive, so in the worst case a mailbox takes eight times the size of
+//! its messages.
+//!
+//! No setting changes the following limits:
 //!
 //! | Queue | Worst case |
 //! |---|---|
@@ -24,6 +43,13 @@
 //! | Arguments of running functions | 256 MiB |
 //! | Queued casts to functions | 64 MiB. Each can keep its read buffer alive, so they can take eight times that. |
 //! | Presence values | 64 MiB for each node of the cluster |
+//!
+//! Three queues have no limit in bytes, because they hold only data from your own code:
+//!
+//! - The payloads of timers, up to `processes.max_timers` of them.
+//! - The latest values of monotonic channels, up to `delivery.max_places` for all healthy nodes together, and as many
+//!   for each node that is down.
+//! - The message of each task that is blocked in `send`.
 //!
 //! # Memory after a burst
 //!

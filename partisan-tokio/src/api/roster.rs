@@ -60,6 +60,8 @@ impl Node {
     /// - For 30 s after its start (the manager's `retry_most`), a server does not suspect the clients that have not
     ///   dialed it yet, because they may still be in their reconnect backoff. So a dead client can stay listed for up
     ///   to 50 s after that start.
+    /// - If a crashed node restarts at once, its old group members leave as soon as it is back, but the roster says
+    ///   `Failed` only about 2 s later.
     /// - News of a node must cross the whole overlay before a timeout. In a static chain of 28 nodes, the roster
     ///   reports healthy nodes as failed, while a chain of 11 is safe. Add links to shorten a long chain.
     ///

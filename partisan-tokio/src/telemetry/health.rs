@@ -51,9 +51,10 @@ use crate::io::tls::UNCOVERED;
 ///   [`Node::shutdown`] as long within its deadline. Then they log that it is not stored, and begin no further write.
 ///   They do not wait for the write of a fencing token.
 /// - The directory stays locked until the write ends, so a restart can fail with `StartError::StateInUse`.
-/// - Dropping the runtime waits for a write that has begun, and so does the end of `main`.
+/// - Dropping the runtime waits for a write that has begun, and so does the end of `main`. Set
+///   `ServiceOptions::exit_within` to bound that wait.
 /// - The node does not create a deleted state directory again, because its lock has gone with it. A new directory that
-///   you create by hand has no lock.
+///   you create by hand has no lock. Move the directory back, or restart the node.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum HealthError {

@@ -160,6 +160,7 @@
 //!
 //! A store gets the broadcasts of all other nodes. If it misses any, the node reports `Notification::BroadcastsMissed`
 //! and starts anti-entropy. The node retries a merge that fails or times out, for about `cache.age` (120 s).
+//! Invalid broadcasts normally do not spread, because a node forwards only what its store has checked.
 //!
 //! For a store that is skipped, the node keeps the newest broadcasts that fit into a cache, and
 //! reports the others.

@@ -56,6 +56,8 @@
 //! `expire_after`). Only a network that delays it for longer can break its causal order. A message
 //! that does not fit into the receiver's buffer (`max_waiting`) is retransmitted after a second.
 //!
+//! That buffer holds 1,024 messages by default, so send a long burst on one channel with one ordering key.
+//!
 //! # FIFO order
 //!
 //! Plain acknowledged messages are unordered, because a retransmission arrives after later

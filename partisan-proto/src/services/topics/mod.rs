@@ -67,6 +67,9 @@
 //! plain message: a driver can bypass the server's mailbox with a `Draft` and batch the
 //! publications for one connection, and a forwarder delivers a batch without copying it.
 //!
+//! Under HyParView, the figure that `partisan-sim costs` prints for a publication consists of 3 frames per open
+//! session, and the rest are handshakes.
+//!
 //! # Guarantees and limits
 //!
 //! - A publication is sent once to each node that has a subscriber, and once more for each of that node's
@@ -235,6 +238,11 @@
 //! each level. Patterns that differ only in the places of their `+` can make it visit every level of every pattern,
 //! under the server's lock. A driver's handle keeps the matches of its publications until a pattern comes or
 //! goes. [`TopicServer::has_subscribers`] searches each time, and stops at the first match.
+//!
+//! With tens of thousands of such patterns, a match delays all publishers of its node for tens of milliseconds.
+//!
+//! On one node, the publishers whose topics match the same pattern take turns on each channel. So a slow link to one of
+//! its subscribers delays them all.
 //!
 //! A server of 0.1.12 confirms a pattern, but publishes nothing to it. So while a server has a link to one, it refuses
 //! patterns with [`TopicRefusal::OldNode`], and ends those that it has with [`TopicEvent::Refused`].
