@@ -143,13 +143,11 @@ fn small_config(heartbeats: bool) -> Config {
 /// Runs the script. Panics if a node violates an invariant.
 pub(crate) fn run(script: &Script) -> Outcome {
     let config = Arc::new(small_config(script.heartbeats));
-    let start = |name, port| Watched::start_as(name, port, config.clone(), Vec::new());
-    let mut harness = Harness {
-        arena: Arena::new([start("a", 1), start("b", 2)]),
-        questions: [const { VecDeque::new() }; 2],
-    };
     // Only one node handles batches, so that scripts also cover unbatching for a driver.
-    harness.arena.nodes[0].node.enable_broadcast_batches();
+    let batching = Watched::start_batching("a", 1, config.clone());
+    let plain = Watched::start_as("b", 2, config, Vec::new());
+    let mut harness =
+        Harness { arena: Arena::new([batching, plain]), questions: [const { VecDeque::new() }; 2] };
     harness.arena.join(false);
     (0..80).for_each(|_| harness.arena.proceed());
     for (index, step) in script.steps.iter().take(MAX_STEPS).enumerate() {

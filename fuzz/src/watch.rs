@@ -8,6 +8,7 @@ use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, Secret,
     StaticConfig, StrategyConfig, XBotConfig,
 };
+use partisan_proto::driver::DriverOptions;
 use partisan_proto::interface::{Snapshot, Timer};
 use partisan_proto::types::{
     CloseReason, ClusterName, ConfigError, ConnectionId, Epoch, Instance, MessageId, Tag, Ticket,
@@ -178,6 +179,19 @@ impl Watched {
         Self::start_at(name, vec![address(port)], Incarnation(1), config, tags)
     }
 
+    /// As [`Watched::start_as`], without tags, for a driver that handles batches of broadcasts.
+    pub(crate) fn start_batching(
+        name: &str,
+        port: u16,
+        config: Arc<Config>,
+    ) -> (Self, Vec<Action>) {
+        let name = NodeName::new(name).expect("a good name");
+        let mut driver = DriverOptions::default();
+        driver.has_broadcast_batches = true;
+        Self::try_start(name, vec![address(port)], Incarnation(1), None, config, Vec::new(), driver)
+            .expect("a good configuration")
+    }
+
     /// As [`Watched::start_as`], with addresses and an incarnation.
     pub(crate) fn start_at(
         name: &str,
@@ -187,7 +201,7 @@ impl Watched {
         tags: Vec<Tag>,
     ) -> (Self, Vec<Action>) {
         let name = NodeName::new(name).expect("a good name");
-        Self::try_start(name, addresses, incarnation, None, config, tags)
+        Self::try_start(name, addresses, incarnation, None, config, tags, DriverOptions::default())
             .expect("a good configuration")
     }
 
@@ -200,7 +214,16 @@ impl Watched {
     ) -> Result<(Self, Vec<Action>), ConfigError> {
         let name = snapshot.name.clone();
         let incarnation = snapshot.incarnation.at_restart(Duration::ZERO);
-        Self::try_start(name, vec![address(port)], incarnation, Some(snapshot), config, tags)
+        let driver = DriverOptions::default();
+        Self::try_start(
+            name,
+            vec![address(port)],
+            incarnation,
+            Some(snapshot),
+            config,
+            tags,
+            driver,
+        )
     }
 
     fn try_start(
@@ -210,13 +233,14 @@ impl Watched {
         snapshot: Option<Snapshot>,
         config: Arc<Config>,
         tags: Vec<Tag>,
+        driver: DriverOptions,
     ) -> Result<(Self, Vec<Action>), ConfigError> {
         let seed = [name.as_str().as_bytes()[0] & 0x0f; 32];
         let spec = NodeSpec::new(name, addresses, &config.channels, tags);
         let spec = spec.expect("a good spec");
         let options = NodeOptions { spec, incarnation, seed, snapshot, manager: None };
         let mut outbox = Outbox::default();
-        let node = Node::start(Instant::ZERO, options, config, &mut outbox)?;
+        let node = Node::start_with(Instant::ZERO, options, driver, config, &mut outbox)?;
         let mut watched = Self {
             node,
             outbox,
@@ -282,11 +306,13 @@ impl Watched {
                 ticket,
                 command: command @ (Command::Join(_) | Command::TryJoin { .. }),
             } if ticket.0.is_multiple_of(2) => {
-                self.node.join_seed(now, ticket, command, &mut self.outbox);
+                let command = Box::new(command);
+                self.node.handle(now, Event::JoinSeed { ticket, command }, &mut self.outbox);
             }
             Event::Opened { connection } if connection.as_u64().is_multiple_of(3) => {
                 self.node.handle(now, event, &mut self.outbox);
-                self.node.set_dialed_address(connection, address(9));
+                let dialed = Event::DialedAddress { connection, address: address(9) };
+                self.node.handle(now, dialed, &mut self.outbox);
             }
             _ => self.node.handle(now, event, &mut self.outbox),
         }

@@ -45,6 +45,7 @@
 //! | increase the incarnation on each start | peers mistake the node for its previous incarnation | [`Incarnation::at_restart`](crate::Incarnation::at_restart) |
 //! | seed the node from the operating system, and reseed it before each connection | handshake nonces repeat | [`Event::Reseeded`](crate::Event::Reseeded) |
 //! | persist the node's state atomically, and pass it to the next start | the node loses its membership on restart | [`Action::Persist`](crate::Action::Persist) |
+//! | report its mailboxes, its functions and the end of the startup, if the node holds early messages | messages and calls stay held | [`Event::MailboxOpened`](crate::Event::MailboxOpened), [`Event::FunctionRegistered`](crate::Event::FunctionRegistered), [`Event::StartupFinished`](crate::Event::StartupFinished) |
 //! | **Connections** | | |
 //! | try the addresses of a dial one after another, each with a timeout | dials hang | [`Action::Open`](crate::Action::Open) |
 //! | report the remote address of an accepted connection | idle connections can lock peers out | [`Event::AcceptedFrom`](crate::Event::AcceptedFrom) |
@@ -58,9 +59,10 @@
 //! | call `Node::encrypt` and upgrade connections to TLS, or tell its user that it does not | a cluster with a secret communicates in plaintext | `tls` |
 //! | **Messages** | | |
 //! | retry a send that fails with `QueueFull` or `LaneDown` | messages are lost | [`Command::Send`](crate::Command::Send) |
-//! | name the sender of a message, if it runs processes without a host | messages to a member that is about to connect fail | [`Node::send_from`](crate::Node::send_from) |
+//! | name the sender of a message, if it runs processes without a host | messages to a member that is about to connect fail | [`Event::SendFrom`](crate::Event::SendFrom) |
 //! | report the casts and plain messages that bypass the node | a broken lane loses them, and fires no monitor | [`Receivers::take_sent_messages`](queues::Receivers::take_sent_messages), [`Receivers::close_fast_path`](queues::Receivers::close_fast_path) |
 //! | bound each mailbox, apply backpressure to its senders, and stop reading if it still overflows | memory use is unbounded | [`mailbox`] |
+//! | report full subscribers of broadcasts | their senders get no backpressure | [`Event::SubscriberState`](crate::Event::SubscriberState) |
 //! | tell the node which destinations exist | the node acknowledges messages that nobody receives | [`Node::handle_with`](crate::Node::handle_with) |
 //! | drop messages for processes of another incarnation | a new process receives the messages of an old one | [`process_host`] |
 //! | pass frames to its interposers, if it has any | the interposers see no traffic | [`messaging::interposition`](crate::messaging::interposition) |
@@ -68,27 +70,26 @@
 //! | run actors, buffer their output while a receiver applies backpressure, and never drop a signal | messages are lost, and monitors never fire | [`process_host`] |
 //! | reply to each request, including those for built-in functions | peers time out in `spawn_on` and `whereis_on` | [`Action::Serve`](crate::Action::Serve), [`built_in`] |
 //! | hand off the shards and shut the processes down gracefully before `Command::Stop` | servers do not run `terminate`, and leases are not released | [`Command::HandOver`](crate::Command::HandOver), then [`stop::Stop`] |
-//! | tell peers which calls it leaves unanswered, just before `Command::Stop` | calls that never began fail with `NoConnection` | [`Node::stop_serving`](crate::Node::stop_serving) |
+//! | tell peers which calls it leaves unanswered, just before `Command::Stop` | calls that never began fail with `NoConnection` | [`Event::ServingStopped`](crate::Event::ServingStopped) |
 //! | **Cluster** | | |
 //! | respond to the queries for its broadcast stores and cost oracles, if it has any | each query times out | [`Action::Ask`](crate::Action::Ask) |
 //! | follow the discovery policy, if it discovers nodes | nodes that start together form several clusters | [`discovery`] |
-//! | announce a discovery when it creates one | peers under a partial view join more contacts than they need | [`Node::announce_discovery`](crate::Node::announce_discovery) |
-//! | say whether a discovery has untried contacts | the node publishes to nobody before its first lookup has returned | [`Node::expect_contacts`](crate::Node::expect_contacts) |
-//! | report which address has answered a dial, if it resolves host names | lanes dial a name that may lead to another node | [`Node::set_dialed_address`](crate::Node::set_dialed_address) |
+//! | announce a discovery when it creates one | peers under a partial view join more contacts than they need | [`Event::DiscoveryStarted`](crate::Event::DiscoveryStarted) |
+//! | say whether a discovery has untried contacts | the node publishes to nobody before its first lookup has returned | [`Event::ContactsExpected`](crate::Event::ContactsExpected) |
+//! | report which address has answered a dial, if it resolves host names | lanes dial a name that may lead to another node | [`Event::DialedAddress`](crate::Event::DialedAddress) |
 //! | pass notifications and discovery results to the readiness check, if it serves health probes | an isolated node receives traffic | [`readiness`] |
 //!
 //! # Other methods that change a node
 //!
+//! Every input is an [`Event`](crate::Event), and a driver's choices at the start are the
+//! [`DriverOptions`] of [`Node::start_with`](crate::Node::start_with). The exceptions below borrow the
+//! driver's data, carry keys, or return a value to the driver. A driver in memory needs none of them.
+//!
 //! | Methods of `Node` | Purpose |
 //! |---|---|
 //! | `handle_with` | Handles an event, and tells the node which mailboxes exist. |
-//! | `send_from`, `on_send_abandoned` | Name the sender of a message, and report that this sender has stopped waiting. |
-//! | `on_mailbox_opened`, `on_function_registered`, `finish_startup` | Release the messages and calls that a starting node holds. |
-//! | `on_processes_stopping`, `stop_serving` | Announce a shutdown, and its end. |
 //! | `receive_broadcasts`, `send_burst` | Process broadcasts in batches. |
-//! | `set_subscriber_state`, `set_subscriber_backlog` | Report full subscribers. |
-//! | `join_seed`, `cancel_join`, `announce_discovery`, `expect_contacts`, `set_dialed_address` | Help to form a cluster. |
-//! | `encrypt`, `change_secrets`, `set_process_grace`, `enable_broadcast_batches`, `let_broadcasts_wait` | Configure the node. |
+//! | `encrypt`, `change_secrets` | Set or rotate the keys and the shared secrets. |
 //! | `hold_place` (hidden) | Keeps a call that waits for a session in order with other traffic. |
 //! | `hold_call`, `take_held_call` (hidden) | Keep a call that a starting node holds in order with held messages, if the driver has its own call table. |
 //! | `take_lost_casts` (hidden) | Returns and resets the count of casts that were lost during a wait. |
@@ -131,7 +132,7 @@ pub use crate::messaging::for_drivers::fast_path;
 #[doc(inline)]
 pub use crate::{
     membership::for_drivers::discovery,
-    node::{built_in, process_host, stop},
+    node::{DriverOptions, built_in, process_host, stop},
     processes::for_drivers::{call, host, mailbox},
 };
 

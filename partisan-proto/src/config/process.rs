@@ -47,7 +47,7 @@ pub struct ProcessConfig {
     ///
     /// The messages, calls, monitors and exit signals for a process, a mailbox or a function then wait
     /// in FIFO order until its name is registered. The hold ends for all names when the application
-    /// calls [`finish_startup`](crate::Node::finish_startup) on its driver, as `Service::run` does, or
+    /// calls [`finish_startup`](crate::Event::StartupFinished) on its driver, as `Service::run` does, or
     /// when the node begins to shut down. What is left then gets the answer for an unknown name.
     ///
     /// - A call keeps its deadline, and is dropped if its caller stops waiting. An `rpc_cast` stays, like

@@ -1,11 +1,12 @@
 //! Drives one [`Discovery`] per provider. Its joins go to the node as commands, and its lookups go
 //! to the application as events.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Endpoint, EndpointEvent};
-use crate::interface::{Answer, Contact, Notification};
+use crate::interface::{Answer, Contact, Event, Notification};
 use crate::membership::discovery::{Discovery, JoinId, NodeState, Step};
 use crate::node::Node;
 use crate::node::readiness::DiscoveryId;
@@ -54,7 +55,7 @@ impl Endpoint {
         let manager = &self.node.config().manager;
         let discovery = with_state(&self.node, |state| Discovery::new(manager, state));
         self.discoveries.running.insert(id, discovery);
-        self.node.announce_discovery(self.now, &mut self.out);
+        self.node.handle(self.now, Event::DiscoveryStarted, &mut self.out);
         self.run_to_completion();
         self.report_untried_contacts();
         id
@@ -101,7 +102,8 @@ impl Endpoint {
                 Step::Join { id, command } => {
                     let ticket = self.ticket();
                     self.discoveries.joins.insert(ticket, (discovery, id));
-                    self.node.join_seed(self.now, ticket, command, &mut self.out);
+                    let command = Box::new(command);
+                    self.node.handle(self.now, Event::JoinSeed { ticket, command }, &mut self.out);
                     self.run_to_completion();
                 }
                 Step::Report(finding) => self.readiness.on_finding(discovery, finding),
@@ -116,8 +118,9 @@ impl Endpoint {
 
     fn report_untried_contacts(&mut self) {
         if !self.node.has_joined() {
-            let has_any = self.discoveries.running.values().any(Discovery::has_untried_contacts);
-            self.node.expect_contacts(self.now, has_any, &mut self.out);
+            let is_expecting =
+                self.discoveries.running.values().any(Discovery::has_untried_contacts);
+            self.node.handle(self.now, Event::ContactsExpected { is_expecting }, &mut self.out);
             self.run_to_completion();
         }
     }

@@ -4,7 +4,9 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::{Endpoint, EndpointEvent};
-use crate::interface::{Answer, Broadcast, Command, Delivery, Send, SendReliable, SubscriberState};
+use crate::interface::{
+    Answer, Broadcast, Command, Delivery, Event, Send, SendReliable, SubscriberState,
+};
 use crate::messaging::broadcast::Broadcasts;
 use crate::processes::host::NameRefused;
 use crate::processes::mailbox::{Load, Next, Subscription};
@@ -163,12 +165,9 @@ impl Endpoint {
     pub fn unsubscribe(&mut self, handler: HandlerId) {
         if let Some(mut queue) = self.subscriptions.remove(&handler) {
             queue.close(self.host.flow());
-            self.node.set_subscriber_state(
-                self.now,
-                handler,
-                SubscriberState::Ready,
-                &mut self.out,
-            );
+            let state = SubscriberState::Ready;
+            let event = Event::SubscriberState { handler, state, backlog: None };
+            self.node.handle(self.now, event, &mut self.out);
             self.on_capacity_freed();
         }
     }
@@ -203,13 +202,9 @@ impl Endpoint {
         for (handler, queue) in self.subscriptions.iter_mut() {
             let state = queue.state(self.now, &self.node.config().broadcast);
             self.has_full_subscriber |= state != SubscriberState::Ready;
-            self.node.set_subscriber_backlog(
-                self.now,
-                *handler,
-                state,
-                queue.backlog(),
-                &mut self.out,
-            );
+            let backlog = Some(queue.backlog());
+            let event = Event::SubscriberState { handler: *handler, state, backlog };
+            self.node.handle(self.now, event, &mut self.out);
         }
     }
 

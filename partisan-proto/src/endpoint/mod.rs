@@ -211,7 +211,7 @@ use crate::membership::Manager;
 use crate::messaging::interposition::Side;
 use crate::node::process_host::ProcessHost;
 use crate::node::readiness::Readiness;
-use crate::node::{Node, NodeOptions};
+use crate::node::{DriverOptions, Node, NodeOptions};
 use crate::processes::host::Catch;
 use crate::processes::mailbox::Subscription;
 use crate::services::client::Downs;
@@ -332,8 +332,8 @@ impl Endpoint {
 
         let readiness = Readiness::new(&start);
         let mut out = Outbox::default();
-        let mut node = Node::start(now, start, Arc::new(config), &mut out)?;
-        node.set_process_grace(limits.process_grace);
+        let driver = DriverOptions { process_grace: limits.process_grace, ..Default::default() };
+        let node = Node::start_with(now, start, driver, Arc::new(config), &mut out)?;
 
         let time_of_day = options::time_of_day(options.clocks.as_ref(), now, options.since_1970);
         let mut endpoint = Self {

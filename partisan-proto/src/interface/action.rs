@@ -134,6 +134,8 @@ pub enum Answer {
     CausalPast(Bytes),
     /// The time until the timer would have fired. `None` if it had already fired or did not exist.
     TimeLeft(Option<Duration>),
+    /// Whether [`Event::CancelJoin`](crate::Event::CancelJoin) has found a join to cancel.
+    WasJoining(bool),
 }
 
 /// Collects the actions of a node. The driver owns it and reuses it for each event.

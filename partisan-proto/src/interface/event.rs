@@ -1,11 +1,16 @@
 //! The inputs that a driver passes to a node.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use core::net::IpAddr;
 
-use crate::interface::{Command, ProcessAct, QuestionId, Response, Room};
-use crate::types::{CloseReason, ConnectionId, NodeId, OpenError, Seed, Serial, Ticket};
-use crate::wire::{Frame, ReceiverId};
+use crate::interface::load::Load;
+use crate::interface::sender::Sender;
+use crate::interface::{Command, ProcessAct, QuestionId, Response, Room, Send, SubscriberState};
+use crate::types::{
+    Address, CloseReason, ConnectionId, HandlerId, NodeId, OpenError, Seed, Serial, Ticket,
+};
+use crate::wire::{Destination, Frame, ReceiverId};
 
 /// Identifies a TLS session: the channel binding `tls-exporter` of RFC 9266. Both ends have the
 /// same one, and no other session has it.
@@ -164,4 +169,128 @@ pub enum Event {
         /// The node of the subscriber.
         node: NodeId,
     },
+    /// Names the address that has answered a dial. Pass it right after [`Event::Opened`]. A session's
+    /// lanes then dial that address first, and not a host name that may stand for several nodes.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    DialedAddress {
+        /// The connection.
+        connection: ConnectionId,
+        /// The address, after any host name has been resolved.
+        address: Address,
+    },
+    /// Like a [`Command::Send`], but queues the message for a member that is about to connect, if its
+    /// [`Sender`] allows that.
+    ///
+    /// If that queue is full, the reply is `QueueFull`, and the sender tries again once the member has
+    /// connected or failed to. A [`Sender::Process`] cannot wait, so it gets the error of the missing
+    /// session, and its own monitors and link fire. If a queued message is dropped, the monitors and
+    /// waiting links of its destination fire.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    SendFrom {
+        /// The ticket that the reply will contain.
+        ticket: Ticket,
+        /// Who sends the message.
+        sender: Sender,
+        /// The message.
+        send: Box<Send>,
+    },
+    /// A [`Sender::WaitingProcess`] has abandoned a message for which the queue was full. That fires
+    /// the monitors of the process at that node, and its link to the destination.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    SendAbandoned {
+        /// The sender.
+        process: Serial,
+        /// The target node of the message.
+        to: NodeId,
+        /// The receiver on the target node.
+        destination: Destination,
+    },
+    /// The driver has opened a mailbox, so the node releases what it holds for that name. The node knows
+    /// the names of processes itself. Does nothing unless the node [is starting](crate::Node::is_starting).
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    MailboxOpened {
+        /// The name of the mailbox.
+        name: String,
+    },
+    /// Like [`Event::MailboxOpened`], for a function.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    FunctionRegistered {
+        /// The name of the function.
+        name: String,
+    },
+    /// The application has registered all its names. What is still held gets the answer for an unknown
+    /// name. Does nothing unless the node [is starting](crate::Node::is_starting).
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    StartupFinished,
+    /// A [shutdown](crate::driver::stop::Stop) has begun to stop the processes.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    ProcessesStopping,
+    /// The driver serves no more requests. The node tells each peer which of its requests it has accepted
+    /// and not answered, so that the peer's other calls fail with
+    /// [`CallError::NotSent`](crate::types::CallError::NotSent) when the session closes. It refuses all
+    /// later requests.
+    ///
+    /// Pass it just before the final [`Command::Leave`] or [`Command::Stop`], and only if every request
+    /// of a peer passes through this node. A [`ProcessHost`](crate::driver::process_host::ProcessHost)
+    /// does so by itself.
+    #[doc(alias = "GOAWAY")]
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    ServingStopped,
+    /// Reports whether the local subscribers of a handler apply backpressure to its senders. Pass it after
+    /// pushing all delivered broadcasts into the subscriptions, and after each turn until all are
+    /// [ready](SubscriberState::Ready) again.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    SubscriberState {
+        /// The handler.
+        handler: HandlerId,
+        /// The greatest [`state`](crate::processes::mailbox::Subscription::state) of its subscriptions.
+        state: SubscriberState,
+        /// The [`backlog`](crate::processes::mailbox::Subscription::backlog) with the most messages, of
+        /// the subscriptions in that state. With it, the senders are paced evenly, by what the subscriber
+        /// takes. Without it, a sender that has used up its window pauses until all are ready.
+        backlog: Option<Load>,
+    },
+    /// Like [`Event::Command`], for the join of a *seed*: a contact that the settings or
+    /// [discovery](crate::driver::discovery) have listed.
+    ///
+    /// A client keeps a seed only if it needs that server. A [`Command::TryJoin`] of a seed does not
+    /// wait for lanes, does not affect readiness, ends early when a node is removed, and does not
+    /// bring back a node that has left.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    JoinSeed {
+        /// The ticket that the reply will contain.
+        ticket: Ticket,
+        /// The join. Any other command has its usual effect.
+        command: Box<Command>,
+    },
+    /// Stops trying to join the contacts with an address. Commands that wait for such a join fail with
+    /// [`JoinError::Cancelled`](crate::types::JoinError::Cancelled). A node that has already been joined
+    /// stays a member. The reply is [`Answer::WasJoining`](crate::Answer::WasJoining), immediately.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    CancelJoin {
+        /// The ticket that the reply will contain.
+        ticket: Ticket,
+        /// The address.
+        address: Address,
+    },
+    /// A [discovery](crate::driver::discovery) begins. Pass this as early as you know that, and again for
+    /// each new `Discovery`, which needs the notifications that follow.
+    ///
+    /// Under HyParView and SCAMP, peers then rely on this node to join its successor. Until then, their
+    /// discoveries also join the contact after it. See
+    /// [`Notification::PeerDiscovery`](crate::Notification::PeerDiscovery).
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    DiscoveryStarted,
+    /// Says whether the driver is about to pass more contacts, as a discovery does while it
+    /// [has untried ones](crate::driver::discovery::Discovery::has_untried_contacts). That begins the
+    /// [first join](crate::Node::is_joining), and keeps failed contacts from ending it.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    ContactsExpected {
+        /// Whether more contacts will follow.
+        is_expecting: bool,
+    },
 }
+
+// Each event is moved several times on its way to a component, so box the fields of a larger variant.
+#[cfg(target_pointer_width = "64")]
+const _: () = assert!(size_of::<Event>() <= size_of::<(Ticket, Command)>());

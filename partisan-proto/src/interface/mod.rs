@@ -13,6 +13,7 @@ mod describe;
 mod environment;
 mod event;
 pub(crate) mod held;
+pub(crate) mod load;
 mod log;
 pub(crate) mod marked;
 mod neighbors;
@@ -22,6 +23,7 @@ mod process;
 mod question;
 pub(crate) mod room;
 mod routes;
+pub(crate) mod sender;
 mod snapshot;
 mod spread;
 #[cfg(test)]

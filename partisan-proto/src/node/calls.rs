@@ -10,9 +10,7 @@ use super::optional::OptionalComponents;
 use super::parts::Parts;
 use crate::config::Config;
 use crate::connections::Connections;
-use crate::interface::{
-    Action, Change, Context, Lane, Outbox, Request, Send, Share, Signal, Timer,
-};
+use crate::interface::{Action, Change, Context, Lane, Request, Send, Share, Signal, Timer};
 use crate::processes::Processes;
 use crate::processes::call::{CallDriver, CallRoute, CallTable, Calls};
 use crate::types::{
@@ -68,20 +66,6 @@ impl NodeCalls {
 }
 
 impl Node {
-    /// Tells each peer which of its requests this node has accepted and not answered, so that its other
-    /// calls fail with [`CallError::NotSent`] when the session closes. The node refuses all later requests.
-    ///
-    /// Call it just before the final [`Command::Leave`](crate::Command::Leave) or
-    /// [`Command::Stop`](crate::Command::Stop), and only if every request of a peer passes through this
-    /// node. A [`ProcessHost`](crate::driver::process_host::ProcessHost) does so by itself.
-    #[doc(alias = "GOAWAY")]
-    pub fn stop_serving(&mut self, now: Instant, out: &mut Outbox) {
-        self.run_at(now, out, |parts, cx| {
-            let frames = parts.optional.get_or_create(cx).calls.table.go_away(cx.routes);
-            frames.into_iter().for_each(|(lane, frame)| cx.send_on(lane, frame));
-        });
-    }
-
     /// Whether more signals for this peer can be queued behind the calls that are waiting.
     pub(crate) fn has_room_for_signals(&self, peer: NodeId) -> bool {
         let Some(parts) = self.optional.get() else { return true };
@@ -102,6 +86,12 @@ impl Node {
 }
 
 impl Parts<'_> {
+    /// Ends each lane with its go-away: see [`CallTable::go_away`].
+    pub(super) fn on_serving_stopped(&mut self, cx: &mut Context<'_>) {
+        let frames = self.optional.get_or_create(cx).calls.table.go_away(cx.routes);
+        frames.into_iter().for_each(|(lane, frame)| cx.send_on(lane, frame));
+    }
+
     /// Whether a message can be queued behind the calls that are waiting for its lane.
     pub(super) fn has_room_behind_calls(&self, cx: &Context<'_>, send: &Send) -> bool {
         let table = self.optional.get().map(|parts| &parts.calls.table);

@@ -4,14 +4,14 @@
 //! services until the first join ends.
 //!
 //! - **It begins** when a node that has never had a session dials a contact or a stored member, or when its
-//!   driver [expects contacts](Node::expect_contacts).
+//!   driver [expects contacts](crate::Event::ContactsExpected).
 //! - **It ends** when a contact has answered and the first dials of the members have succeeded or failed, or
 //!   when every contact has failed. It ends after `connections.handshake_timeout` in any case.
 //! - **It happens once.** Retries, later joins and later discoveries do not begin it again.
 
 use super::Node;
 use super::parts::Parts;
-use crate::interface::{Action, Change, Context, Notification, Outbox, ReachNews, Timer};
+use crate::interface::{Action, Change, Context, Notification, ReachNews, Timer};
 use crate::membership::JoinInfo;
 use crate::types::ordered::OrderedSet;
 use crate::types::{ChannelId, Duration, Instance, Instant, JoinError, NodeId, Refusal};
@@ -26,7 +26,7 @@ pub(super) struct FirstJoin {
     began: Option<Instant>,
     is_over: bool,
     /// Whether the driver has contacts that it has not passed to the node yet.
-    expects_contacts: bool,
+    pub(super) expects_contacts: bool,
     has_dialed_contact: bool,
     /// Whether the node has started with members, from its snapshot or its settings. Each counts as a contact.
     has_known_members: bool,
@@ -70,19 +70,11 @@ impl Node {
     }
 
     /// Whether the node's [first join](Node::is_joining) is over, or will never happen because other nodes have
-    /// joined this one. A driver then need not call [`Node::expect_contacts`] anymore.
+    /// joined this one. A driver then need not pass
+    /// [`Event::ContactsExpected`](crate::Event::ContactsExpected) anymore.
     #[must_use]
     pub const fn has_joined(&self) -> bool {
         self.first_join.is_over
-    }
-
-    /// Says whether the driver is about to pass more contacts, as a discovery does while it
-    /// [has untried ones](crate::driver::discovery::Discovery::has_untried_contacts). That begins the
-    /// [first join](Node::is_joining), and keeps failed contacts from ending it.
-    pub fn expect_contacts(&mut self, now: Instant, is_expecting: bool, out: &mut Outbox) {
-        if core::mem::replace(&mut self.first_join.expects_contacts, is_expecting) != is_expecting {
-            self.run_at(now, out, |_, _| {});
-        }
     }
 }
 

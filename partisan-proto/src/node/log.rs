@@ -109,6 +109,7 @@ impl<'a> Summary<'a> {
             Event::Accepted { connection }
             | Event::AcceptedFrom { connection, .. }
             | Event::Opened { connection }
+            | Event::DialedAddress { connection, .. }
             | Event::Secured { connection, .. }
             | Event::Heard { connection }
             | Event::Congested { connection }
@@ -122,7 +123,25 @@ impl<'a> Summary<'a> {
             Event::Process { process, act } => Self::of_process(*process).with(act),
             Event::Command { command, .. } => Self::default().with(command),
             Event::Answered { response, .. } => Self::default().with(response),
-            Event::Reseeded { .. } | Event::Wake => Self::default(),
+            Event::JoinSeed { command, .. } => Self::default().with(command),
+            Event::SendFrom { sender, send, .. } => {
+                Self::of_peer(send.to).with(sender).sized(&send.payload)
+            }
+            Event::SendAbandoned { process, to, .. } => {
+                Self { peer: Some(*to), ..Self::of_process(*process) }
+            }
+            Event::SubscriberState { state, .. } => Self::default().with(state),
+
+            Event::Reseeded { .. }
+            | Event::Wake
+            | Event::MailboxOpened { .. }
+            | Event::FunctionRegistered { .. }
+            | Event::StartupFinished
+            | Event::ProcessesStopping
+            | Event::ServingStopped
+            | Event::CancelJoin { .. }
+            | Event::DiscoveryStarted
+            | Event::ContactsExpected { .. } => Self::default(),
         }
     }
 

@@ -14,6 +14,7 @@ mod formation;
 mod log;
 mod on_demand;
 mod optional;
+mod options;
 mod parts;
 pub mod process_host;
 pub mod readiness;
@@ -29,6 +30,7 @@ use core::panic::AssertUnwindSafe;
 
 use self::first_join::FirstJoin;
 use self::optional::{Optional, OptionalComponents};
+pub use self::options::DriverOptions;
 use self::parts::Parts;
 use self::transport::NodeTransport;
 use crate::config::{Config, Encryption, Secret};
@@ -45,8 +47,8 @@ use crate::types::Random;
 use crate::types::log::{NodeNames, is_enabled};
 use crate::types::rtt::RttEstimator;
 use crate::types::{
-    ConfigError, Duration, ExitReason, Incarnation, Instance, Instant, Member, NodeId, NodeSpec,
-    ProcessId, ProcessName, Serial,
+    ConfigError, ExitReason, Incarnation, Instance, Instant, Member, NodeId, NodeSpec, ProcessId,
+    ProcessName, Serial,
 };
 use crate::wire::{BroadcastMessage, Destination, PartitionId, StableHasher};
 
@@ -131,6 +133,27 @@ impl Node {
         Ok(node)
     }
 
+    /// Like [`Node::start`], for a driver that does not use the default [`DriverOptions`].
+    ///
+    /// # Errors
+    /// As for [`Node::start`].
+    pub fn start_with(
+        now: Instant,
+        options: NodeOptions,
+        driver: DriverOptions,
+        config: Arc<Config>,
+        out: &mut Outbox,
+    ) -> Result<Self, ConfigError> {
+        // The first step does not depend on these options, because the node has no connection yet.
+        let mut node = Self::start(now, options, config, out)?;
+        node.optional.grace = driver.process_grace;
+        node.routes.has_broadcast_batches = driver.has_broadcast_batches;
+        if driver.can_broadcasts_wait {
+            node.broadcast.let_senders_wait();
+        }
+        Ok(node)
+    }
+
     /// Handles one event. The driver calls this for everything that happens.
     ///
     /// Appends to `out.actions` what the driver must do, in order. Sets `out.wake_at` to the latest
@@ -159,14 +182,32 @@ impl Node {
         receivers: Option<&dyn Receivers>,
         out: &mut Outbox,
     ) {
-        self.now = self.now.max(now);
         match event {
             Event::Wake => {
+                self.now = self.now.max(now);
                 while let Some(timer) = self.timers.pop_due(self.now) {
                     self.run(out, receivers, |parts, cx| parts.on_timer(cx, timer));
                 }
             }
-            event => self.run(out, receivers, |parts, cx| parts.dispatch(cx, event)),
+
+            // These events take no step, because they only record a fact for later ones, or say
+            // nothing new. Drivers repeat some of them in every turn.
+            Event::DialedAddress { connection, address } => {
+                self.connections.set_dialed_address(connection, address);
+            }
+            Event::ProcessesStopping => self.on_processes_stopping(),
+            Event::ContactsExpected { is_expecting }
+                if is_expecting == self.first_join.expects_contacts => {}
+            Event::MailboxOpened { .. } | Event::FunctionRegistered { .. }
+                if !self.is_starting() => {}
+
+            event => {
+                self.now = self.now.max(now);
+                if let Event::JoinSeed { command, .. } = &event {
+                    self.infer_discovery(command, out);
+                }
+                self.run(out, receivers, |parts, cx| parts.dispatch(cx, event));
+            }
         }
         out.wake_at = self.timers.next();
     }
@@ -175,13 +216,6 @@ impl Node {
     /// peer supports it too ([`Event::Secured`]). Call this again to rotate the keys.
     pub fn encrypt(&mut self, encryption: Encryption) {
         self.connections.encrypt(encryption);
-    }
-
-    /// Sets the grace period in which lease holders must exit when the node
-    /// [leaves](crate::Command::Leave). The default is
-    /// [`PROCESS_GRACE`](crate::processes::host::PROCESS_GRACE).
-    pub const fn set_process_grace(&mut self, grace: Duration) {
-        self.optional.grace = grace;
     }
 
     /// Replaces the shared secrets. A driver that uses TLS must also call [`Node::encrypt`] with their keys. It
@@ -451,8 +485,7 @@ impl Node {
         ProcessId { node, birth, serial: Serial::NODE }
     }
 
-    /// Records that a [shutdown](crate::driver::stop::Stop) has begun to stop the processes.
-    pub fn on_processes_stopping(&mut self) {
+    fn on_processes_stopping(&mut self) {
         if let Some(optional) = self.optional.get_mut() {
             optional.processes.is_stopping = true;
             optional.calls.table.on_stopping();

@@ -16,9 +16,9 @@ use crate::interface::{
 use crate::messaging::broadcast::Broadcasts;
 use crate::messaging::delivery::probed_lane;
 use crate::messaging::fast_path::SendPath;
-use crate::processes::DelayedMessage;
 use crate::processes::call::CallRoute;
 use crate::processes::host::{Handover, Notice, Sender, is_death_report};
+use crate::processes::{Addressee, DelayedMessage};
 use crate::types::log;
 use crate::types::{
     ChannelId, CommandError, ConnectionId, ExitReason, Instance, NodeId, RequestId, Serial, Ticket,
@@ -131,8 +131,33 @@ impl Parts<'_> {
             Event::Answered { id, response } => self.on_response(cx, id, response),
             Event::SessionWanted { node } => self.demand(cx, node, Need::Required),
             Event::SessionPreferred { node } => self.demand(cx, node, Need::Preferred),
-            // `Node::handle_event` handles this by firing the due timers.
-            Event::Wake => {}
+            Event::SendFrom { ticket, sender, send } => {
+                self.on_send_from(cx, ticket, sender, *send)
+            }
+            Event::SendAbandoned { process, to, destination } => {
+                self.on_send_abandoned(cx, process, to, &destination);
+            }
+            Event::SubscriberState { handler, state, backlog } => {
+                let unread = backlog.map(|load| (load.messages, load.bytes));
+                self.broadcast.set_subscriber_state(cx, handler, state, unread);
+            }
+
+            Event::MailboxOpened { name } => self.on_registered(cx, Addressee::receiver(&name)),
+            Event::FunctionRegistered { name } => {
+                self.on_registered(cx, Addressee::function(&name))
+            }
+            Event::StartupFinished => self.finish_startup(cx),
+            Event::ServingStopped => self.on_serving_stopped(cx),
+
+            Event::JoinSeed { ticket, command } => self.on_join_seed(cx, ticket, *command),
+            Event::CancelJoin { ticket, address } => self.on_cancel_join(cx, ticket, &address),
+            Event::DiscoveryStarted => self.transport.connections.announce_discovery(cx),
+            Event::ContactsExpected { is_expecting } => {
+                self.first_join.expects_contacts = is_expecting;
+            }
+
+            // `Node::handle_event` handles these itself.
+            Event::Wake | Event::DialedAddress { .. } | Event::ProcessesStopping => {}
         }
     }
 
@@ -332,7 +357,7 @@ impl Parts<'_> {
         }
     }
 
-    fn on_command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
+    pub(super) fn on_command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         if cx.me.stopping {
             return cx.reply(ticket, Err(CommandError::Stopping));
         }

@@ -17,31 +17,6 @@ impl Node {
             && self.optional.get().is_none_or(|parts| !parts.processes.early_mail.has_started())
     }
 
-    /// Records that the application has registered all its names. What is still held gets the answer
-    /// for an unknown name. Does nothing unless the node [is starting](Node::is_starting).
-    pub fn finish_startup(&mut self, now: Instant, out: &mut Outbox) {
-        self.run_at(now, out, |parts, cx| parts.finish_startup(cx));
-    }
-
-    /// Releases what is held for a new mailbox of the driver. The node knows the names of processes
-    /// itself. Does nothing unless the node [is starting](Node::is_starting).
-    pub fn on_mailbox_opened(&mut self, now: Instant, name: &str, out: &mut Outbox) {
-        self.on_registered(now, Addressee::receiver(name), out);
-    }
-
-    /// Like [`Node::on_mailbox_opened`], for a function.
-    pub fn on_function_registered(&mut self, now: Instant, name: &str, out: &mut Outbox) {
-        self.on_registered(now, Addressee::function(name), out);
-    }
-
-    pub(super) fn on_registered(&mut self, now: Instant, name: Addressee, out: &mut Outbox) {
-        if self.is_starting() {
-            self.run_at(now, out, |parts, cx| {
-                parts.optional.processes(cx).early_mail.on_registered(name);
-            });
-        }
-    }
-
     /// Offers a call frame to a node that is starting, for a driver with its own call table. Returns
     /// the frame unless the node keeps it. The node replies to `ticket` at the place where the driver
     /// must handle the request from [`Node::take_held_call`].
@@ -74,6 +49,11 @@ impl Parts<'_> {
             self.optional.processes(cx).early_mail.finish_startup();
             self.handle_released(cx);
         }
+    }
+
+    /// Releases what is held for a mailbox or a function of the driver.
+    pub(super) fn on_registered(&mut self, cx: &Context<'_>, name: Addressee) {
+        self.optional.processes(cx).early_mail.on_registered(name);
     }
 
     /// Delivers a peer's plain message, unless it must wait for its name.

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! A node sends batches only to peers that announce [`FEATURE_BROADCAST_BATCHES`], and announces that
-//! only if its driver has called [`Node::enable_broadcast_batches`](crate::Node::enable_broadcast_batches).
+//! only if its driver has set [`has_broadcast_batches`](crate::driver::DriverOptions::has_broadcast_batches).
 
 use alloc::vec::Vec;
 use core::iter;
@@ -93,7 +93,7 @@ impl BatchBuilder {
 
 impl BroadcastMessage {
     /// Whether this is a batch: consecutive messages of one origin in a single frame. Only a driver
-    /// that has [enabled batches](crate::Node::enable_broadcast_batches) meets them.
+    /// that has [enabled batches](crate::driver::DriverOptions::has_broadcast_batches) meets them.
     #[inline]
     #[must_use]
     pub fn is_batch(&self) -> bool {

@@ -469,16 +469,14 @@ impl EventLoop {
             LoopRequest::JoinSeed(command, reply) => {
                 let ticket = self.ticket();
                 self.tickets.insert(ticket, reply);
-                self.core.join_seed(self.now, ticket, command, &mut self.out);
+                self.tell_core(Event::JoinSeed { ticket, command: Box::new(command) });
             }
             LoopRequest::AnnounceDiscovery(reply) => {
-                self.core.announce_discovery(self.now, &mut self.out);
+                self.tell_core(Event::DiscoveryStarted);
                 _ = reply.send(());
             }
             LoopRequest::AwaitReady(reply) => self.ready_waiters.push(reply),
-            LoopRequest::CancelJoin(address, reply) => {
-                _ = reply.send(self.core.cancel_join(self.now, &address, &mut self.out));
-            }
+            LoopRequest::CancelJoin(address, reply) => _ = reply.send(self.cancel_join(address)),
             LoopRequest::Calls(reply) => drop(reply.send(self.driver.calls.counts())),
             LoopRequest::Status(peers, reply) => {
                 let calls = self.driver.calls.counts();
@@ -499,6 +497,14 @@ impl EventLoop {
             }
         }
         false
+    }
+
+    /// Returns whether the core was joining a contact with this address.
+    fn cancel_join(&mut self, address: Address) -> bool {
+        let ticket = self.ticket();
+        let first_action = self.out.actions.len();
+        self.tell_core(Event::CancelJoin { ticket, address });
+        self.take_reply(ticket, first_action) == Ok(Answer::WasJoining(true))
     }
 
     /// Performs all actions, and publishes the counters.
@@ -552,6 +558,11 @@ impl EventLoop {
         self.core.handle_with(self.now, event, &observed, &mut self.out);
     }
 
+    /// Passes an event that has no order with parked calls, and for which the core asks the driver nothing.
+    pub(super) fn tell_core(&mut self, event: Event) {
+        self.core.handle(self.now, event, &mut self.out);
+    }
+
     pub(crate) fn ticket(&mut self) -> Ticket {
         self.next_ticket += 1;
         Ticket(self.next_ticket)
@@ -571,7 +582,7 @@ impl EventLoop {
         let ticket = self.ticket();
         let first_action = self.out.actions.len();
         self.feed(Event::Command { ticket, command });
-        self.take_reply(ticket, first_action)
+        self.take_reply(ticket, first_action).map(drop)
     }
 
     /// Removes the core's reply from the outbox, where it is at `first_action` or later.
@@ -579,11 +590,11 @@ impl EventLoop {
         &mut self,
         ticket: Ticket,
         first_action: usize,
-    ) -> Result<(), CommandError> {
+    ) -> Result<Answer, CommandError> {
         let is_reply = |it: &mut _| matches!(it, Action::Reply { ticket: of, .. } if *of == ticket);
         match self.out.actions.extract_if(first_action.., is_reply).next() {
-            Some(Action::Reply { result, .. }) => result.map(drop),
-            _ => Ok(()),
+            Some(Action::Reply { result, .. }) => result,
+            _ => Ok(Answer::Done),
         }
     }
 

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use partisan_proto::Event;
 use tokio::sync::Notify;
 
 use super::Driver;
@@ -95,7 +96,7 @@ impl EventLoop {
     pub(super) fn report_contact_sources(&mut self) {
         if !self.has_joined {
             let is_expecting = self.driver.first_join.state.lock().sources > 0;
-            self.core.expect_contacts(self.now, is_expecting, &mut self.out);
+            self.tell_core(Event::ContactsExpected { is_expecting });
         }
     }
 

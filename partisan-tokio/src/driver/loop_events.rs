@@ -97,7 +97,7 @@ impl EventLoop {
                 self.open(connection, stream, backlog_permit);
                 self.reseed();
                 self.feed(Event::Opened { connection });
-                self.core.set_dialed_address(connection, target.into());
+                self.tell_core(Event::DialedAddress { connection, address: target.into() });
             }
             Err(error) => self.feed(Event::OpenFailed { connection, error }),
         }

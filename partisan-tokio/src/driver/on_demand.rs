@@ -66,7 +66,7 @@ impl Drop for BlockedSend {
     fn drop(&mut self) {
         let Some((process, to, destination)) = self.unsent.take() else { return };
         self.operations.run(move |it| {
-            it.core.on_send_abandoned(it.now, process, to, &destination, &mut it.out);
+            it.tell_core(Event::SendAbandoned { process, to, destination });
             it.perform_all();
         });
     }
@@ -206,10 +206,9 @@ impl EventLoop {
         self.want_sessions();
         let ticket = self.ticket();
         let first_action = self.out.actions.len();
-        let receivers = DriverView { driver: &self.driver, connections: &self.connections };
-        self.core.send_from(self.now, ticket, sender, send, &receivers, &mut self.out);
+        self.feed_core(Event::SendFrom { ticket, sender, send: Box::new(send) });
 
-        let result = self.take_reply(ticket, first_action);
+        let result = self.take_reply(ticket, first_action).map(drop);
         self.perform_all();
         result
     }

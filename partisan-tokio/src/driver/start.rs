@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
+use partisan_proto::driver::DriverOptions;
 use partisan_proto::driver::readiness::Readiness;
 use partisan_proto::membership::Manager;
 use partisan_proto::types::ConfigError;
 use partisan_proto::{
-    Address, Config, Instant, NodeName, NodeOptions, NodeSpec, Notification, Outbox,
+    Address, Config, Event, Instant, Node, NodeName, NodeOptions, NodeSpec, Notification, Outbox,
 };
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -19,6 +20,7 @@ use super::event_loop::{self, EventLoop, LoopRequest};
 use super::events::{EventStream, NodeEvent};
 use super::listening::accept;
 use super::shared::{Driver, Prepared};
+use crate::config::driver::DriverConfig;
 use crate::config::settings::Settings;
 use crate::io::files::claim::Claim;
 use crate::io::files::store::{self, Loaded};
@@ -91,16 +93,15 @@ pub(crate) async fn start(
     let span = tracing::error_span!("partisan", %name).entered();
     let readiness = Readiness::new(&options);
     let mut out = Outbox::default();
-    let mut core = partisan_proto::Node::start(Instant::ZERO, options, Arc::new(config), &mut out)?;
-    core.enable_broadcast_batches();
-    core.let_broadcasts_wait();
-    core.set_process_grace(limits.process_grace);
+    let config = Arc::new(config);
+    let mut core =
+        Node::start_with(Instant::ZERO, options, core_options(&limits), config, &mut out)?;
     if let Some(encryption) = encryption {
         core.encrypt(encryption);
     }
     // Race: the node may greet its stored members before the discovery's task runs.
     if has_discovery {
-        core.announce_discovery(Instant::ZERO, &mut out);
+        core.handle(Instant::ZERO, Event::DiscoveryStarted, &mut out);
     }
 
     let held = Arc::new(claim);
@@ -129,6 +130,14 @@ pub(crate) async fn start(
     tracing::info!(node = %spec, "started");
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     Ok(Started { driver, requests, events })
+}
+
+fn core_options(limits: &DriverConfig) -> DriverOptions {
+    let mut options = DriverOptions::default();
+    options.process_grace = limits.process_grace;
+    options.has_broadcast_batches = true;
+    options.can_broadcasts_wait = true;
+    options
 }
 
 /// Returns the addresses to advertise, and those of them that come from the machine's interfaces.

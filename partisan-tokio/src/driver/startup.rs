@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use partisan_proto::{Instant, Node, Outbox};
+use partisan_proto::Event;
 
 use super::Driver;
 use super::event_loop::EventLoop;
@@ -20,21 +20,21 @@ impl Driver {
 
     pub(crate) fn add_function(&self, name: &str, function: Function) -> Result<(), NodeError> {
         self.functions.add(name, function)?;
-        self.on_registered(name, Node::on_function_registered);
+        self.on_registered(name, |name| Event::FunctionRegistered { name });
         Ok(())
     }
 
     pub(crate) fn add_mailbox(&self, name: &str) -> Result<Mailbox, NodeError> {
         let mailbox = self.mailboxes.register(name)?;
-        self.on_registered(name, Node::on_mailbox_opened);
+        self.on_registered(name, |name| Event::MailboxOpened { name });
         Ok(mailbox)
     }
 
-    fn on_registered(&self, name: &str, tell_core: fn(&mut Node, Instant, &str, &mut Outbox)) {
+    fn on_registered(&self, name: &str, to_event: fn(String) -> Event) {
         if self.is_starting() {
             let name = name.to_owned();
             self.operations.run(move |it| {
-                tell_core(&mut it.core, it.now, &name, &mut it.out);
+                it.tell_core(to_event(name));
                 it.perform_all();
             });
         }
@@ -51,7 +51,7 @@ impl EventLoop {
     /// Delivers all held mail, and only then opens the fast path, which would overtake it.
     pub(crate) fn finish_startup(&mut self) {
         if self.driver.is_starting() {
-            self.core.finish_startup(self.now, &mut self.out);
+            self.tell_core(Event::StartupFinished);
             self.perform_all();
             self.driver.is_starting.store(false, Ordering::Release);
         }

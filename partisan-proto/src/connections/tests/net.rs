@@ -337,17 +337,6 @@ impl Net {
         self.perform(index, out);
     }
 
-    /// Calls a method of a node other than `handle`, and performs its actions.
-    pub(crate) fn apply(
-        &mut self,
-        index: usize,
-        method: impl FnOnce(&mut Node, Instant, &mut Outbox),
-    ) {
-        let mut out = Outbox { wake_at: self.node(index).timers().next(), ..Outbox::default() };
-        method(self.nodes[index].as_mut().unwrap(), self.now, &mut out);
-        self.perform(index, out);
-    }
-
     fn perform(&mut self, index: usize, out: Outbox) {
         self.wakes[index] = out.wake_at.map(|(at, _)| at);
         for action in out.actions {

@@ -3,7 +3,7 @@
 //! A provider is any source of contacts, such as DNS or a file. The driver runs one [`Discovery`]
 //! per provider alongside the node. A `Discovery` does no I/O, so the driver must:
 //!
-//! - call [`Node::announce_discovery`](crate::Node::announce_discovery) when it creates one;
+//! - pass [`Event::DiscoveryStarted`](crate::Event::DiscoveryStarted) when it creates one;
 //! - call [`Discovery::poll`] at the time given by [`Discovery::wake_at`], and perform the returned
 //!   [`Step`]s;
 //! - pass [`Discovery::has_untried_contacts`] to the node, until that has joined;
@@ -121,7 +121,7 @@ pub enum Step {
         /// After this time, cancel the lookup and call [`Discovery::on_failure`].
         timeout: Duration,
     },
-    /// Submit a join command to the node, with [`Node::join_seed`](crate::Node::join_seed).
+    /// Submit a join command to the node, with [`Event::JoinSeed`](crate::Event::JoinSeed).
     Join {
         /// Identifies the reply for [`Discovery::on_reply`].
         id: JoinId,
@@ -358,7 +358,7 @@ impl Discovery {
     }
 
     /// Whether the first lookup is pending, or has returned a contact whose first join has not begun. Pass
-    /// that to [`Node::expect_contacts`](crate::Node::expect_contacts), after the steps of each poll.
+    /// that in [`Event::ContactsExpected`](crate::Event::ContactsExpected), after the steps of each poll.
     #[must_use]
     pub fn has_untried_contacts(&self) -> bool {
         matches!(self.stage, Stage::Seeking | Stage::Joined)

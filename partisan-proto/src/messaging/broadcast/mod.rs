@@ -283,7 +283,7 @@ impl Broadcasts {
         self.active = Some(Box::new(Active { engine, resources }));
     }
 
-    /// See [`Node::let_broadcasts_wait`](crate::Node::let_broadcasts_wait).
+    /// See [`can_broadcasts_wait`](crate::driver::DriverOptions::can_broadcasts_wait).
     pub(crate) const fn let_senders_wait(&mut self) {
         self.can_senders_wait = true;
         // A node with a store has an engine from its start.

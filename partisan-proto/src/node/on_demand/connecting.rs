@@ -32,14 +32,9 @@ impl Node {
         self.optional.get_mut().map_or(0, |parts| core::mem::take(&mut parts.waiting.lost_casts))
     }
 
-    /// Like [`Node::handle_with`] for a [`Command::Send`], but queues the message for a member that
-    /// is about to connect, if its [`Sender`] allows that.
-    ///
-    /// If that queue is full, the result is `QueueFull`, and the sender tries again once the member has
-    /// connected or failed to. A [`Sender::Process`] cannot wait, so it gets the error of the missing
-    /// session, and its own monitors and link fire. If a queued message is dropped, the monitors and
-    /// waiting links of its destination fire.
-    pub fn send_from(
+    /// Handles what would be an [`Event::SendFrom`]. Each message of a host's actors takes this path,
+    /// which saves the allocation of that event.
+    pub(in crate::node) fn send_from(
         &mut self,
         now: Instant,
         ticket: Ticket,
@@ -54,30 +49,7 @@ impl Node {
                 let command = Command::Send(send.clone());
                 parts.log_event(cx, &Event::Command { ticket, command });
             }
-            let result = match cx.me.stopping {
-                true => Err(CommandError::Stopping),
-                false if sender == Sender::Detached => parts.send_detached(cx, send),
-                false => parts.send_from(cx, sender, send),
-            };
-            cx.reply(ticket, result);
-        });
-        out.wake_at = self.timers.next();
-    }
-
-    /// Reports that a [`Sender::WaitingProcess`] has given up a message for which the queue was full. That fires
-    /// the monitors of the process at that node, and its link to the destination.
-    pub fn on_send_abandoned(
-        &mut self,
-        now: Instant,
-        process: Serial,
-        to: NodeId,
-        destination: &Destination,
-        out: &mut Outbox,
-    ) {
-        self.now = self.now.max(now);
-        self.run(out, None, |parts, cx| {
-            let processes = parts.optional.processes(cx);
-            processes.fail_sender(cx, &mut parts.transport, process, to, destination);
+            parts.on_send_from(cx, ticket, sender, send);
         });
         out.wake_at = self.timers.next();
     }
@@ -98,7 +70,33 @@ impl Entry {
 }
 
 impl Parts<'_> {
-    /// See [`Node::send_from`].
+    #[inline]
+    pub(in crate::node) fn on_send_from(
+        &mut self,
+        cx: &mut Context<'_>,
+        ticket: Ticket,
+        sender: Sender,
+        send: Send,
+    ) {
+        let result = match cx.me.stopping {
+            true => Err(CommandError::Stopping),
+            false if sender == Sender::Detached => self.send_detached(cx, send),
+            false => self.send_from(cx, sender, send),
+        };
+        cx.reply(ticket, result);
+    }
+
+    pub(in crate::node) fn on_send_abandoned(
+        &mut self,
+        cx: &mut Context<'_>,
+        process: Serial,
+        to: NodeId,
+        destination: &Destination,
+    ) {
+        self.optional.processes(cx).fail_sender(cx, &mut self.transport, process, to, destination);
+    }
+
+    /// Sends a message, or queues it as [`Event::SendFrom`] describes.
     pub(in crate::node) fn send_from(
         &mut self,
         cx: &mut Context<'_>,

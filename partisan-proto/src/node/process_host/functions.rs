@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::node::built_in::{self, RemoteSpawn, Served, SpawnRequest, Tags};
 use crate::processes::call::{Take, Turn};
 use crate::processes::host::{NameRefused, catch_as_failure};
-use crate::processes::{Actor, Addressee, Input};
+use crate::processes::{Actor, Input};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Bounded, Failure, Fingerprint, ProcessName, ReplyTo, Serial};
 
@@ -45,7 +45,7 @@ impl ProcessHost {
         function: Function,
     ) -> Result<(), NameRefused> {
         offer(&mut self.functions.functions, name.clone(), function)?;
-        self.on_registered(Addressee::function(name.as_str()));
+        self.on_registered(Event::FunctionRegistered { name: name.as_str().into() });
         Ok(())
     }
 

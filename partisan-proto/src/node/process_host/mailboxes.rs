@@ -8,13 +8,13 @@ use core::iter::from_fn;
 use super::mailbox_map::{Key, MailboxMap};
 use super::shrinking::Oversized;
 use super::{Head, HostEvent, HostOptions, ProcessHost};
-use crate::interface::{Delivery, Receivers, Signal};
+use crate::interface::{Delivery, Event, Receivers, Signal};
 use crate::node::Node;
 use crate::processes::host::{Directory, Intake, NameRefused, Queued, Runner, SignalIndex};
 use crate::processes::mailbox::{
     Admission, Arrival, FlowControl, INBOX_GRACE, Load, Offerers, Revoked, Sender,
 };
-use crate::processes::{Actor, Addressee, Input, Offer};
+use crate::processes::{Actor, Input, Offer};
 use crate::types::ordered::OrderedSet;
 use crate::types::usage::Usage;
 use crate::types::{HandlerId, Instant, ProcessId, ProcessName, ReplyTo, Serial};
@@ -106,7 +106,7 @@ impl ProcessHost {
         let new = Mailbox::new(destination.clone(), Admission::new(limit));
         mailboxes.all.get_or_insert(key, new).admission.open();
         if let Some(name) = destination.as_name() {
-            self.on_registered(Addressee::receiver(name));
+            self.on_registered(Event::MailboxOpened { name: name.into() });
         }
         Ok(())
     }

@@ -301,11 +301,11 @@ impl ProcessHost {
         self.report_startup(node, now, out);
         self.pass_metadata(node, &event);
         if self.status.is_stopping() {
-            node.on_processes_stopping();
+            node.handle(now, Event::ProcessesStopping, out);
             self.track_queued_requests();
         }
         if self.is_goodbye(&event) {
-            node.stop_serving(now, out);
+            node.handle(now, Event::ServingStopped, out);
         }
         match event {
             Event::Command { ticket: HOST_TICKET, command: Command::Send(send) } => {

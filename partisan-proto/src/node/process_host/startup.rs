@@ -6,13 +6,13 @@ use alloc::vec::Vec;
 use super::ProcessHost;
 use crate::interface::{Event, Outbox};
 use crate::node::Node;
-use crate::processes::Addressee;
 use crate::types::Instant;
 
 /// What the node has yet to learn. It exists only while the node is starting.
 #[derive(Debug, Default)]
 pub(super) struct Startup {
-    registered: Vec<Addressee>,
+    /// An event for each new mailbox and function.
+    registered: Vec<Event>,
     is_finished: bool,
 }
 
@@ -24,7 +24,7 @@ impl Startup {
 
 impl ProcessHost {
     /// Records that the application has registered all its names: see
-    /// [`Node::finish_startup`].
+    /// [`Event::StartupFinished`].
     pub fn finish_startup(&mut self) {
         if let Some(startup) = &mut self.startup {
             startup.is_finished = true;
@@ -32,9 +32,9 @@ impl ProcessHost {
         }
     }
 
-    pub(super) fn on_registered(&mut self, name: Addressee) {
+    pub(super) fn on_registered(&mut self, event: Event) {
         if let Some(startup) = &mut self.startup {
-            startup.registered.push(name);
+            startup.registered.push(event);
             self.queue_event(Event::Wake);
         }
     }
@@ -42,9 +42,9 @@ impl ProcessHost {
     /// Passes the news to the node, before it handles its next event.
     pub(super) fn report_startup(&mut self, node: &mut Node, now: Instant, out: &mut Outbox) {
         let Some(startup) = &mut self.startup else { return };
-        startup.registered.drain(..).for_each(|name| node.on_registered(now, name, out));
+        startup.registered.drain(..).for_each(|event| node.handle(now, event, out));
         if startup.is_finished {
-            node.finish_startup(now, out);
+            node.handle(now, Event::StartupFinished, out);
             self.startup = None;
         }
     }

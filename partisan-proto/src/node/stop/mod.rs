@@ -113,7 +113,7 @@ enum Due {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum StopStep {
-    /// Spawn no more processes, and call [`Node::on_processes_stopping`](crate::Node::on_processes_stopping).
+    /// Spawn no more processes, and pass [`Event::ProcessesStopping`](crate::Event::ProcessesStopping).
     Close,
     /// Add a message from this node to a mailbox, even if that is full.
     Deliver(Serial, Bytes),

@@ -2,6 +2,7 @@
 
 use super::flow::Backpressure;
 use super::{Arrival, ENTRY_BYTES, Sender, SharedFlow};
+pub use crate::interface::load::Load;
 use crate::processes::envelope;
 use crate::types::{Duration, Instant};
 
@@ -24,27 +25,6 @@ const SYSTEM_RESERVE: u8 = 8;
 /// How many bytes one receiver gets beyond its backpressure from one node's senders that cannot wait. It
 /// is small beside the overflow budget, which the receiver's node shares among all its peers.
 pub(crate) const MAX_DETACHED_BYTES: usize = 32 << 20;
-
-/// An amount of messages. Calls count as messages; signals do not count.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Load {
-    /// The number of messages.
-    pub messages: usize,
-    /// The bytes of their payloads.
-    pub bytes: usize,
-}
-
-impl Load {
-    /// The default limit of a mailbox.
-    pub const MAILBOX: Self = Self { messages: 1 << 16, bytes: 16 << 20 };
-
-    /// Counts one more message with a payload of `bytes`.
-    #[inline]
-    pub const fn add(&mut self, bytes: usize) {
-        self.messages += 1;
-        self.bytes += bytes;
-    }
-}
 
 /// Decides what one mailbox accepts. The [module](super) says when a driver calls what.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -68,7 +68,7 @@ impl Subscription {
     }
 
     /// Whether this subscription holds the senders back, for
-    /// [`Node::set_subscriber_backlog`](crate::Node::set_subscriber_backlog).
+    /// [`Event::SubscriberState`](crate::Event::SubscriberState).
     pub fn state(&mut self, now: Instant, config: &BroadcastConfig) -> SubscriberState {
         let is_full = !self.is_lossy && !self.admission.admits_local();
         let has_taken = mem::take(&mut self.has_taken);
@@ -79,7 +79,7 @@ impl Subscription {
     }
 
     /// What the subscriber has not taken yet, for
-    /// [`Node::set_subscriber_backlog`](crate::Node::set_subscriber_backlog).
+    /// [`Event::SubscriberState`](crate::Event::SubscriberState).
     #[must_use]
     pub const fn backlog(&self) -> Load {
         self.admission.load()

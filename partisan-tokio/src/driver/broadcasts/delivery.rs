@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use partisan_proto::Event;
 use partisan_proto::driver::queues::Pace;
 use partisan_proto::driver::queues::SubscriberState;
 use partisan_proto::interface::Delivery;
@@ -50,7 +51,8 @@ impl EventLoop {
         let config = &self.driver.config.broadcast;
         self.full_handlers.retain(|handler| {
             let (state, backlog) = self.driver.subscriptions.state(*handler, self.now, config);
-            self.core.set_subscriber_backlog(self.now, *handler, state, backlog, &mut self.out);
+            let event = Event::SubscriberState { handler: *handler, state, backlog: Some(backlog) };
+            self.core.handle(self.now, event, &mut self.out);
             state != SubscriberState::Ready
         });
     }

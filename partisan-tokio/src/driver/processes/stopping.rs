@@ -9,7 +9,7 @@ use partisan_proto::driver::stop::{Stop, StopLimits, StopStep, StopView, Unsent}
 use partisan_proto::interface::ProcessAct;
 use partisan_proto::processes::behaviour::Report;
 use partisan_proto::types::Serial;
-use partisan_proto::{ChannelId, Command, ExitReason, Instant, Node, ProcessId, Signal};
+use partisan_proto::{ChannelId, Command, Event, ExitReason, Instant, Node, ProcessId, Signal};
 use tokio::sync::oneshot;
 
 use super::OperationSender;
@@ -132,7 +132,7 @@ impl EventLoop {
                 StopStep::Close => {
                     self.driver.host_status.on_stop();
                     self.driver.calls.on_stopping();
-                    self.core.on_processes_stopping();
+                    self.tell_core(Event::ProcessesStopping);
                     self.driver.functions.restrict(true);
                 }
                 StopStep::Deliver(process, payload) => {

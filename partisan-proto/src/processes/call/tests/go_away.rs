@@ -1,8 +1,7 @@
 //! Which calls a node that shuts down proves to be unsent.
 
 use super::*;
-use crate::interface::{Command, Room};
-use crate::node::Node;
+use crate::interface::{Command, Event, Room};
 use crate::processes::envelope::STREAM_OPENING;
 
 const IN_DOUBT: Result<Bytes, CallError> = Err(CallError::NoConnection);
@@ -10,7 +9,7 @@ const IN_DOUBT: Result<Bytes, CallError> = Err(CallError::NoConnection);
 /// Node 1 says goodbye. The requests that are still in flight to it never arrive.
 fn shut_down(net: &mut Net) {
     net.hold(1);
-    net.apply(1, Node::stop_serving);
+    net.handle(1, Event::ServingStopped);
     net.command(1, Command::Stop);
     net.settle();
 }
@@ -44,7 +43,7 @@ fn only_the_calls_that_a_stopping_node_has_accepted_stay_in_doubt() {
 fn a_request_that_arrives_after_the_go_away_is_refused() {
     let mut net = cluster(2);
     call(&mut net, 0, 1, process(pid(1, 2)));
-    net.apply(1, Node::stop_serving);
+    net.handle(1, Event::ServingStopped);
     net.settle();
     assert_eq!(served(&mut net, 1), []);
     assert_eq!(answers(&mut net, 0), [(1, failed(Failure::Overloaded))]);

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use super::*;
 use crate::connections::tests::net::take_of;
 use crate::interface::{Send, Server};
-use crate::node::Node;
 use crate::types::{CallError, Failure};
 use crate::wire::Destination;
 
@@ -98,7 +97,7 @@ fn registered_names_identifiers_and_the_names_of_the_library_pass() {
 #[test]
 fn what_is_left_gets_the_usual_answer_once_started_and_at_a_shutdown() {
     let ends: [fn(&mut Net); 2] =
-        [|net| net.apply(1, Node::finish_startup), |net| net.command(1, Command::HandOver)];
+        [|net| net.handle(1, Event::StartupFinished), |net| net.command(1, Command::HandOver)];
     for end in ends {
         let mut net = starting();
         monitor(&mut net, 0, 1, at("never"));
@@ -119,13 +118,13 @@ fn mailboxes_and_functions_have_separate_names() {
     send(&mut net, "no process name", "other mail");
     call(&mut net, 1, Server::Function(node_id(1), name("both")), SECOND);
 
-    net.apply(1, |node, now, out| node.on_mailbox_opened(now, "both", out));
+    net.handle(1, Event::MailboxOpened { name: "both".into() });
     assert_eq!((delivered(&mut net), net.served.len()), (vec!["mail".into()], 0));
-    net.apply(1, |node, now, out| node.on_function_registered(now, "both", out));
+    net.handle(1, Event::FunctionRegistered { name: "both".into() });
     assert_eq!(net.served.len(), 1);
 
     send(&mut net, "both", "later");
-    net.apply(1, |node, now, out| node.on_mailbox_opened(now, "no process name", out));
+    net.handle(1, Event::MailboxOpened { name: "no process name".into() });
     assert_eq!(delivered(&mut net), ["later", "other mail"]);
 }
 

@@ -276,7 +276,7 @@ fn during_a_shutdown_a_link_passes_only_a_crash_on() {
             spawn(&mut net, 0, serial, SpawnOptions { link, trap_exit, ..SpawnOptions::default() });
         }
         if is_stopping {
-            net.nodes[0].as_mut().unwrap().on_processes_stopping();
+            net.handle(0, Event::ProcessesStopping);
         }
 
         end(&mut net, 0, 5, reason);
