@@ -39,6 +39,7 @@ fn main() -> std::io::Result<()> {
     write_scripts("managers", 64, managed)?;
     let drawn = |random: &mut XorShift, i| [&random.bytes(48)[..], &script(random, i)].concat();
     write_scripts("settings", 64, drawn)?;
+    write_event_scripts()?;
     write_scripts("broadcasts", 40, broadcasts)?;
     write("references", references(&mut XorShift::of("references")))?;
     write("messages", messages())?;
@@ -64,6 +65,26 @@ fn main() -> std::io::Result<()> {
     let conversation =
         |random: &mut XorShift, number: usize| erlang_conversation(random, &frames, number >= 40);
     write_scripts("erlang_machine", 60, conversation)
+}
+
+/// Writes scripts that forge events of every variant, for the targets that begin with a script.
+fn write_event_scripts() -> std::io::Result<()> {
+    let random = &mut XorShift::of("events");
+    write_as("event", "node", (0..EVENT_SCRIPTS).map(|number| event_script(random, number)))?;
+    let managed = |number| [&[number as u8], &event_script(random, number)[..]].concat();
+    write_as("event", "managers", (0..EVENT_SCRIPTS).map(managed))
+}
+
+/// At least the number of variants of `Event`, so that each has a script.
+const EVENT_SCRIPTS: u64 = 48;
+
+/// Two nodes connect, and one gets an event whose variant depends on `number`: see `src/events.rs`.
+fn event_script(random: &mut XorShift, number: u64) -> Vec<u8> {
+    let mut bytes = script(random, 0);
+    let selector = ((number << 32) / EVENT_SCRIPTS + 1) as u32;
+    let node = [(number & 1) as u8];
+    step(&mut bytes, 7, &[&node[..], b"any:", &selector.to_le_bytes(), &random.bytes(48)].concat());
+    bytes
 }
 
 /// The frames that were recorded between Erlang nodes, without their lengths.

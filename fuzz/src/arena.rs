@@ -40,7 +40,18 @@ enum Step {
     /// A link breaks.
     Cut(u8),
     /// A node receives a forged event.
-    Forge(bool, Event),
+    Forge(bool, #[arbitrary(with = crate::events::decode)] Event),
+}
+
+impl Step {
+    /// Whether the step has an effect only on a node that holds messages during its startup.
+    const fn is_of_startup(&self) -> bool {
+        use Event::{FunctionRegistered, MailboxOpened, StartupFinished};
+        matches!(
+            self,
+            Self::Forge(_, MailboxOpened { .. } | FunctionRegistered { .. } | StartupFinished)
+        )
+    }
 }
 
 /// The final states and all actions of both nodes. Two runs of a script must have equal outcomes.
@@ -52,8 +63,11 @@ pub(crate) struct Outcome {
 
 /// Runs the script. Panics if a node violates an invariant.
 pub(crate) fn run(script: &Script) -> Outcome {
-    let nodes = [("a", 1), ("b", 2)].map(|(name, port)| Watched::start(name, port, script.secret));
-    play(script, nodes)
+    let mut config = Config::clone(&config(script.secret));
+    config.processes.hold_until_started = script.steps.iter().any(Step::is_of_startup);
+    let config = Arc::new(config);
+    let start = |name, port| Watched::start_as(name, port, config.clone(), Vec::new());
+    play(script, [start("a", 1), start("b", 2)])
 }
 
 /// As [`run`], with the manager that `number` selects.

@@ -17,6 +17,7 @@ mod deliveries;
 mod discovery;
 mod endpoint;
 mod erlang;
+mod events;
 mod fingerprints;
 mod handshake;
 mod host;

@@ -129,6 +129,16 @@ enum Waits {
     Acknowledgement,
 }
 
+impl Waits {
+    const fn of(command: &Command) -> Self {
+        match command {
+            Command::SyncJoin { .. } | Command::TryJoin { .. } => Self::Join,
+            Command::SendReliable(_) => Self::Acknowledgement,
+            _ => Self::No,
+        }
+    }
+}
+
 /// A node under test, and the state that is tracked from its events and actions.
 #[derive(Debug)]
 pub(crate) struct Watched {
@@ -143,6 +153,8 @@ pub(crate) struct Watched {
     is_receiving: bool,
     /// How many causal messages were waiting for their predecessors before the current event.
     waited: usize,
+    /// Whether the node was holding messages for unregistered names before the current event.
+    was_starting: bool,
     channels_up: BTreeSet<(NodeId, ChannelId)>,
     /// The last session with each node that the watched node still remembers.
     epochs: BTreeMap<NodeId, (Instance, Epoch)>,
@@ -250,6 +262,7 @@ impl Watched {
             ever_connected: BTreeSet::new(),
             is_receiving: false,
             waited: 0,
+            was_starting: false,
             channels_up: BTreeSet::new(),
             epochs: BTreeMap::new(),
             incarnation,
@@ -291,7 +304,11 @@ impl Watched {
         if !self.is_admissible(&event) {
             return Vec::new();
         }
-        if let Event::Command { ticket, .. } = &mut event {
+        if let Event::Command { ticket, .. }
+        | Event::SendFrom { ticket, .. }
+        | Event::JoinSeed { ticket, .. }
+        | Event::CancelJoin { ticket, .. } = &mut event
+        {
             // A driver never reuses a ticket.
             self.tickets += 1;
             *ticket = Ticket(self.tickets);
@@ -300,8 +317,9 @@ impl Watched {
         let woken = event == Event::Wake;
         self.is_receiving = matches!(event, Event::Received { .. });
         self.waited = self.node.deliveries().1;
+        self.was_starting = self.node.is_starting();
         match event {
-            // The input cannot say which joins are those of seeds, so every other one is.
+            // Every other join is that of a seed, so that the targets without forged events have some too.
             Event::Command {
                 ticket,
                 command: command @ (Command::Join(_) | Command::TryJoin { .. }),
@@ -349,12 +367,13 @@ impl Watched {
                 self.connections.remove(connection);
             }
             Event::Command { ticket, command } => {
-                let waits = match command {
-                    Command::SyncJoin { .. } | Command::TryJoin { .. } => Waits::Join,
-                    Command::SendReliable(_) => Waits::Acknowledgement,
-                    _ => Waits::No,
-                };
-                self.unanswered.insert(*ticket, waits);
+                self.unanswered.insert(*ticket, Waits::of(command));
+            }
+            Event::JoinSeed { ticket, command } => {
+                self.unanswered.insert(*ticket, Waits::of(command));
+            }
+            Event::SendFrom { ticket, .. } | Event::CancelJoin { ticket, .. } => {
+                self.unanswered.insert(*ticket, Waits::No);
             }
             _ => {}
         }
@@ -401,7 +420,11 @@ impl Watched {
                 let late = self.waited > 0 && self.ever_connected.contains(&delivery.from);
                 // Sessions on demand are not reported as up.
                 let on_demand = self.is_receiving && self.node.config().on_demand.enabled;
-                let known = own || relayed || late || on_demand || self.up.contains(&delivery.from);
+                // A starting node releases what it has held, even if the session has closed since.
+                let released = self.was_starting
+                    && (delivery.relayed || self.ever_connected.contains(&delivery.from));
+                let is_up = self.up.contains(&delivery.from);
+                let known = own || relayed || late || on_demand || released || is_up;
                 assert!(known, "a message from a node that is not connected: {delivery:?}");
             }
             Action::Reply { ticket, .. } => {

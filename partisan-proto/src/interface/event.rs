@@ -171,7 +171,6 @@ pub enum Event {
     },
     /// Names the address that has answered a dial. Pass it right after [`Event::Opened`]. A session's
     /// lanes then dial that address first, and not a host name that may stand for several nodes.
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     DialedAddress {
         /// The connection.
         connection: ConnectionId,
@@ -185,7 +184,6 @@ pub enum Event {
     /// connected or failed to. A [`Sender::Process`] cannot wait, so it gets the error of the missing
     /// session, and its own monitors and link fire. If a queued message is dropped, the monitors and
     /// waiting links of its destination fire.
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     SendFrom {
         /// The ticket that the reply will contain.
         ticket: Ticket,
@@ -196,7 +194,6 @@ pub enum Event {
     },
     /// A [`Sender::WaitingProcess`] has abandoned a message for which the queue was full. That fires
     /// the monitors of the process at that node, and its link to the destination.
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     SendAbandoned {
         /// The sender.
         process: Serial,
@@ -207,23 +204,19 @@ pub enum Event {
     },
     /// The driver has opened a mailbox, so the node releases what it holds for that name. The node knows
     /// the names of processes itself. Does nothing unless the node [is starting](crate::Node::is_starting).
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     MailboxOpened {
         /// The name of the mailbox.
         name: String,
     },
     /// Like [`Event::MailboxOpened`], for a function.
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     FunctionRegistered {
         /// The name of the function.
         name: String,
     },
     /// The application has registered all its names. What is still held gets the answer for an unknown
     /// name. Does nothing unless the node [is starting](crate::Node::is_starting).
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     StartupFinished,
     /// A [shutdown](crate::driver::stop::Stop) has begun to stop the processes.
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     ProcessesStopping,
     /// The driver serves no more requests. The node tells each peer which of its requests it has accepted
     /// and not answered, so that the peer's other calls fail with
@@ -234,12 +227,10 @@ pub enum Event {
     /// of a peer passes through this node. A [`ProcessHost`](crate::driver::process_host::ProcessHost)
     /// does so by itself.
     #[doc(alias = "GOAWAY")]
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     ServingStopped,
     /// Reports whether the local subscribers of a handler apply backpressure to its senders. Pass it after
     /// pushing all delivered broadcasts into the subscriptions, and after each turn until all are
     /// [ready](SubscriberState::Ready) again.
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     SubscriberState {
         /// The handler.
         handler: HandlerId,
@@ -256,7 +247,6 @@ pub enum Event {
     /// A client keeps a seed only if it needs that server. A [`Command::TryJoin`] of a seed does not
     /// wait for lanes, does not affect readiness, ends early when a node is removed, and does not
     /// bring back a node that has left.
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     JoinSeed {
         /// The ticket that the reply will contain.
         ticket: Ticket,
@@ -266,7 +256,6 @@ pub enum Event {
     /// Stops trying to join the contacts with an address. Commands that wait for such a join fail with
     /// [`JoinError::Cancelled`](crate::types::JoinError::Cancelled). A node that has already been joined
     /// stays a member. The reply is [`Answer::WasJoining`](crate::Answer::WasJoining), immediately.
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     CancelJoin {
         /// The ticket that the reply will contain.
         ticket: Ticket,
@@ -279,12 +268,10 @@ pub enum Event {
     /// Under HyParView and SCAMP, peers then rely on this node to join its successor. Until then, their
     /// discoveries also join the contact after it. See
     /// [`Notification::PeerDiscovery`](crate::Notification::PeerDiscovery).
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     DiscoveryStarted,
     /// Says whether the driver is about to pass more contacts, as a discovery does while it
     /// [has untried ones](crate::driver::discovery::Discovery::has_untried_contacts). That begins the
     /// [first join](crate::Node::is_joining), and keeps failed contacts from ending it.
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     ContactsExpected {
         /// Whether more contacts will follow.
         is_expecting: bool,

@@ -2,6 +2,7 @@
 
 /// An amount of messages. Calls count as messages; signals do not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Load {
     /// The number of messages.
     pub messages: usize,

@@ -47,6 +47,7 @@ pub struct Room {
 /// Whether the local receivers of a handler's broadcasts hold its senders back. For several
 /// subscriptions, the greatest state counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum SubscriberState {
     /// It has capacity, or drops messages instead of applying backpressure.

@@ -5,6 +5,7 @@ use crate::types::Serial;
 /// Who sends a message with [`Event::SendFrom`](crate::Event::SendFrom). That decides whether the
 /// message waits for a member that is about to connect, and who learns of its loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum Sender {
     /// An actor of the application. It gets no result, so its messages are queued.
