@@ -32,6 +32,7 @@ impl Checker for Local {
         }
 
         if step.happened == Happened::Wake
+            && step.told.is_none()
             && let Some((at, timer)) = step.wake_at
             && at <= step.now
         {

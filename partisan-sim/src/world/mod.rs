@@ -13,6 +13,7 @@
 mod application;
 mod application_under_test;
 mod checker;
+mod driver_events;
 mod driver_faults;
 pub(crate) mod filter;
 pub(crate) mod growth;

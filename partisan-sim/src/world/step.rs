@@ -54,13 +54,16 @@ impl Happened {
             Event::Drained { connection } | Event::Room { connection, .. } => {
                 Self::Drained(*connection)
             }
-            Event::Command { ticket, .. } => Self::Command(*ticket),
+            Event::Command { ticket, .. }
+            | Event::SendFrom { ticket, .. }
+            | Event::JoinSeed { ticket, .. }
+            | Event::CancelJoin { ticket, .. } => Self::Command(*ticket),
             Event::Answered { id, .. } => Self::Answered(*id),
             Event::Process { process, .. } => Self::Process(*process),
             Event::ReceiverFull { node, .. } => Self::Flow(true, *node),
             Event::ReceiverReady { node, .. } => Self::Flow(false, *node),
             Event::Reseeded { .. } => Self::Reseeded,
-            // No checker tells the other events from a timer.
+            // A checker that must tell the other events from a timer reads `Step::told`.
             _ => Self::Wake,
         }
     }
@@ -142,7 +145,17 @@ const fn kind(signal: &Signal) -> u64 {
 
 /// Whether checkers get the whole event ([`Step::told`]).
 const fn is_shown_to_checkers(event: &Event) -> bool {
-    matches!(event, Event::Command { .. } | Event::Process { .. } | Event::Answered { .. })
+    matches!(
+        event,
+        Event::Command { .. }
+            | Event::Process { .. }
+            | Event::Answered { .. }
+            | Event::SendFrom { .. }
+            | Event::JoinSeed { .. }
+            | Event::CancelJoin { .. }
+            | Event::DiscoveryStarted
+            | Event::ContactsExpected { .. }
+    )
 }
 
 impl World {
@@ -160,6 +173,10 @@ impl World {
     /// Lets a node handle an event, bypassing its interposers. A paused node queues the event.
     pub(super) fn handle_event(&mut self, number: usize, event: Event) {
         let now = if self.driver_faults.is_none() { self.now } else { self.time_at(number) };
+        let dialed_address = match event {
+            Event::Opened { connection } => self.dialed_address(number, connection),
+            _ => None,
+        };
         let host = &mut self.hosts[number];
         if host.paused {
             host.env.backlog.push_back(event);
@@ -182,6 +199,10 @@ impl World {
         match processes {
             Some(processes) => processes.host.handle(node, now, event, &mut out),
             None => node.handle(now, event, &mut out),
+        }
+        // This is part of the same step, because it causes no action.
+        if let Some(event) = dialed_address {
+            node.handle(now, event, &mut out);
         }
         self.finish_step(number, (happened, visible_event.as_ref()), &mut out);
         self.out = Some(out);

@@ -126,7 +126,11 @@ impl Trace {
         let kind = match event {
             Event::Received { frame, .. } => kind_of(frame),
             Event::Wake | Event::Heard { .. } => Kind::Timer,
-            Event::Command { .. } | Event::Process { .. } => Kind::Call,
+            Event::Command { .. }
+            | Event::Process { .. }
+            | Event::SendFrom { .. }
+            | Event::JoinSeed { .. }
+            | Event::CancelJoin { .. } => Kind::Call,
             _ => Kind::Library,
         };
         self.add(now, Some(node), kind, |trace| match event {

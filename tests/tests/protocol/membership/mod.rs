@@ -3,6 +3,7 @@
 mod addresses;
 mod client_server;
 mod discovery;
+mod driver_events;
 mod events;
 mod eviction;
 mod hyparview;
