@@ -57,7 +57,7 @@
 //! | run only a membership manager and Plumtree, on your own transport | [`overlay`] |
 //! | keep the channels and lanes to a peer, on your own transport | [`channels`] |
 //! | run only monitors and links, on your own transport | [`monitors`] |
-//! | join a cluster of Erlang nodes | [`erlang`] |
+//! | join a cluster of Erlang nodes | `erlang`, with the feature `erlang` |
 //! | write a driver around the bare state machine, [`Node`] | [`driver`] |
 //!
 //! [`types`] has the identifiers and errors, [`interface`] a node's inputs and outputs, and
@@ -76,6 +76,7 @@ pub mod config;
 pub mod connections;
 pub mod driver;
 pub mod endpoint;
+#[cfg(feature = "erlang")]
 pub mod erlang;
 pub mod interface;
 pub mod membership;

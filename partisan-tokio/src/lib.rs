@@ -72,7 +72,10 @@
 //! | discover nodes and track membership | [`discovery`], [`membership`] |
 //! | monitor health, metrics and traces | [`operations`] |
 //! | test | [`testing`] |
-//! | join a cluster of Erlang nodes | [`erlang`] |
+//! | join a cluster of Erlang nodes | `erlang`, with the feature `erlang` |
+//!
+//! The default features and `service` include the features `dns` and `erlang`. Without `dns`, a node
+//! still dials host names, but it cannot [discover](discovery) its peers through DNS.
 //!
 //! Types that come from [`partisan_proto`] may be marked as needing its features `std` and `cbor`.
 //! This crate always enables those.
@@ -122,6 +125,7 @@ mod api;
 mod config;
 pub mod discovery;
 mod driver;
+#[cfg(feature = "erlang")]
 pub mod erlang;
 pub mod guide;
 mod io;

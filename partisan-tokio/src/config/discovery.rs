@@ -17,6 +17,9 @@ use crate::types::error::StartError;
 /// Where the node discovers peers to join: the `[discovery]` table. If none of `dns`, `srv` and
 /// `file` is set, the node joins only the contacts that it is given.
 ///
+/// `dns` and `srv` need the cargo feature `dns`. Without it, a node that sets either one fails to
+/// start with [`StartError::MissingFeature`].
+///
 /// [`discovery`](crate::discovery) says how discovery works, and how to write another provider.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -53,14 +56,30 @@ impl Default for DiscoveryConfig {
 }
 
 impl DiscoveryConfig {
-    /// Checks the names and the interval.
+    /// Checks the names and the interval, and that this build has the providers.
     pub(crate) fn validate(&self) -> Result<(), StartError> {
         if self.every.is_zero() {
             return Err(ConfigError::Zero { key: "discovery.every" }.into());
         }
+        if !cfg!(feature = "dns") {
+            self.refuse_dns()?;
+        }
         self.dns.as_ref().map(Records::host).transpose()?;
         self.srv.as_deref().map(Records::service).transpose()?;
         Ok(())
+    }
+
+    /// Fails if a setting needs the feature `dns`.
+    ///
+    /// The system's resolver could serve the setting `dns`, but it reports no TTL and ignores
+    /// `resolvers`. So the node would notice changes later, or ask the wrong servers.
+    pub(crate) fn refuse_dns(&self) -> Result<(), StartError> {
+        let key = match self {
+            Self { dns: Some(_), .. } => "discovery.dns",
+            Self { srv: Some(_), .. } => "discovery.srv",
+            _ => return Ok(()),
+        };
+        Err(StartError::MissingFeature { key, feature: "dns" })
     }
 
     pub(crate) const fn has_provider(&self) -> bool {
@@ -172,6 +191,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(feature = "dns")]
     fn discovery_table_configures_providers_and_round_trips_through_toml() {
         let config = read(
             "dns = 'store.default:9000'\nsrv = '_partisan._tcp.store.default'\nfile = 'nodes'\n\
@@ -194,6 +214,21 @@ mod tests {
         settings.driver.discovery = config;
         let text = toml::to_string(&settings).unwrap();
         assert_eq!(Settings::from_toml(&text).unwrap(), settings);
+    }
+
+    /// `tests/without_features.rs` checks that a build without the feature applies this rule.
+    #[test]
+    fn a_setting_that_needs_the_resolver_is_refused_with_the_name_of_the_feature() {
+        for (table, key) in [
+            ("dns = 'store:9000'", "discovery.dns"),
+            ("srv = '_partisan._tcp.store'\nfile = 'nodes'", "discovery.srv"),
+        ] {
+            let error = read(table).unwrap().refuse_dns().unwrap_err();
+            assert!(matches!(error, StartError::MissingFeature { .. }), "{error}");
+            let expected = format!("`{key}` needs the cargo feature `dns`");
+            assert!(error.to_string().contains(&expected), "{error}");
+        }
+        read("file = 'nodes'\nevery = '3s'").unwrap().refuse_dns().unwrap();
     }
 
     #[test]

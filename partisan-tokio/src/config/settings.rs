@@ -216,8 +216,9 @@ impl Settings {
     /// Checks all ranges and combinations that can be checked without starting the node.
     ///
     /// # Errors
-    /// [`StartError::Config`], [`StartError::IncompleteTls`], [`StartError::Discovery`];
-    /// [`StartError::Settings`] if a secret is missing or open to all, or a `${...}` was not expanded.
+    /// [`StartError::Config`], [`StartError::IncompleteTls`], [`StartError::Discovery`],
+    /// [`StartError::MissingFeature`]; [`StartError::Settings`] if a secret is missing or open to
+    /// all, or a `${...}` was not expanded.
     pub fn validate(&self) -> Result<(), StartError> {
         self.config.validate()?;
         refuse_references(&toml::Table::try_from(self).unwrap_or_default(), "")?;

@@ -1,9 +1,12 @@
 //! Peer discovery: finding the other nodes of a cluster without maintaining a list of them.
 //!
-//! A provider is a source of addresses: [`Dns`], [`ContactFile`], a list of contacts, or your own
+//! A provider is a source of addresses: `Dns`, [`ContactFile`], a list of contacts, or your own
 //! implementation of [`Discover`]. [`Node::discover`](crate::Node::discover) polls it periodically,
 //! and joins the nodes that it returns. The settings file can configure providers too: see
 //! [`DiscoveryConfig`].
+//!
+//! `Dns` needs the cargo feature `dns`, which the default features and `service` include. A contact
+//! may have a host name without that feature, because each dial asks the system's resolver.
 //!
 //! ```
 //! use partisan_tokio::discovery::{Discover, Discovering, Found};
@@ -45,14 +48,19 @@
 //!
 //! The core decides what to join and when: see [`partisan_proto::driver::discovery`].
 
+#[cfg(feature = "dns")]
 mod dns;
 mod file;
+#[cfg(feature = "dns")]
 mod host_name;
+#[cfg(feature = "dns")]
 mod hosts_file;
+#[cfg(feature = "dns")]
 mod name_servers;
 mod on_caller;
 mod run;
 
+#[cfg(feature = "dns")]
 pub use dns::Dns;
 pub use file::ContactFile;
 pub(crate) use on_caller::place;
@@ -71,6 +79,7 @@ use std::time::Duration;
 
 use partisan_proto::Contact;
 
+#[cfg(feature = "dns")]
 use self::host_name::HostName;
 use crate::config::discovery::DiscoveryConfig;
 use crate::io::Machine;
@@ -142,6 +151,15 @@ impl DiscoveryConfig {
         &self,
         machine: &Machine,
     ) -> Result<Vec<Box<dyn Discover>>, StartError> {
+        let mut providers = self.dns_providers(machine)?;
+        if let Some(path) = &self.file {
+            providers.push(Box::new(ContactFile::new(path).every(self.every)));
+        }
+        Ok(providers)
+    }
+
+    #[cfg(feature = "dns")]
+    fn dns_providers(&self, machine: &Machine) -> Result<Vec<Box<dyn Discover>>, StartError> {
         let mut host = self.dns.as_ref().map(Dns::host);
         let service = self.srv.as_deref().map(Dns::service);
         let mut providers: Vec<Box<dyn Discover>> = Vec::new();
@@ -158,9 +176,11 @@ impl DiscoveryConfig {
             let resolvers = self.resolvers.iter().copied();
             providers.push(Box::new(dns?.resolvers(resolvers).every(self.every)));
         }
-        if let Some(path) = &self.file {
-            providers.push(Box::new(ContactFile::new(path).every(self.every)));
-        }
         Ok(providers)
+    }
+
+    #[cfg(not(feature = "dns"))]
+    fn dns_providers(&self, _machine: &Machine) -> Result<Vec<Box<dyn Discover>>, StartError> {
+        self.refuse_dns().map(|()| Vec::new())
     }
 }

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use super::{ContactFile, Discover, Discovering, DiscoveryError, Dns, Found};
+use super::{ContactFile, Discover, Discovering, DiscoveryError, Found};
 use crate::io::NodeRuntime;
 
 /// A provider of the application, with the runtime that registered it.
@@ -23,7 +23,12 @@ struct OnCaller {
 
 /// Boxes a provider. If it is the application's own, its lookups stay on the caller's runtime.
 pub(crate) fn place<P: Discover + 'static>(provider: P, node: &NodeRuntime) -> Box<dyn Discover> {
-    let built_in = [TypeId::of::<Dns>(), TypeId::of::<ContactFile>(), TypeId::of::<Vec<Contact>>()];
+    let built_in = [
+        #[cfg(feature = "dns")]
+        TypeId::of::<super::Dns>(),
+        TypeId::of::<ContactFile>(),
+        TypeId::of::<Vec<Contact>>(),
+    ];
     let provider: Box<dyn Discover> = Box::new(provider);
     match node.of_caller() {
         Some(caller) if !built_in.contains(&TypeId::of::<P>()) => Box::new(OnCaller {

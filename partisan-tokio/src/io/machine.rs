@@ -1,6 +1,5 @@
 //! The machine on which a node runs: the real one, or one in a simulated network.
 
-use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, LazyLock};
@@ -16,6 +15,7 @@ use partisan_proto::{Address, NodeName};
 
 use super::SteadyClock;
 use super::files::disk::Disk;
+#[cfg(feature = "dns")]
 use super::network::resolve::resolve;
 use super::network::stream::{Listener, Stream};
 use super::network::{dialer, listener};
@@ -53,13 +53,18 @@ impl Machine {
     }
 
     /// Like [`Machine::bind`], for one address that needs no lookup.
-    pub(crate) fn bind_one(&self, address: SocketAddr, backlog: usize) -> io::Result<Listener> {
+    #[cfg(feature = "erlang")]
+    pub(crate) fn bind_one(
+        &self,
+        address: SocketAddr,
+        backlog: usize,
+    ) -> std::io::Result<Listener> {
         let Some((network, node)) = &self.0 else {
             let only_v6 = false;
             return listener::bind_socket(address, only_v6, backlog).map(Listener::Tcp);
         };
         let bound = network.bind(node, &[address.into()]).ok().and_then(|mut all| all.pop());
-        bound.map(Listener::Simulated).ok_or_else(|| ErrorKind::AddrInUse.into())
+        bound.map(Listener::Simulated).ok_or_else(|| std::io::ErrorKind::AddrInUse.into())
     }
 
     /// Connects to the first of these addresses that accepts, and returns the connection and its
@@ -84,7 +89,8 @@ impl Machine {
     }
 
     /// All addresses of a host name, in the order of the machine's resolver.
-    pub(crate) async fn resolve(&self, address: Address) -> io::Result<Vec<SocketAddr>> {
+    #[cfg(feature = "dns")]
+    pub(crate) async fn resolve(&self, address: Address) -> std::io::Result<Vec<SocketAddr>> {
         match &self.0 {
             None => resolve(address).await,
             Some((network, node)) => network.clone().look_up(node.id(), address).await,
@@ -92,6 +98,7 @@ impl Machine {
     }
 
     /// Whether the machine can query name servers. A simulated one has only [`Machine::resolve`].
+    #[cfg(feature = "dns")]
     pub(crate) const fn can_query_dns(&self) -> bool {
         self.0.is_none()
     }

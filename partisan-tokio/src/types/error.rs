@@ -131,6 +131,16 @@ pub enum StartError {
     /// The discovery settings contain an invalid name.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
+    /// A setting needs a cargo feature that this program was built without.
+    #[error(
+        "`{key}` needs the cargo feature `{feature}` of partisan-tokio; enable it in Cargo.toml"
+    )]
+    MissingFeature {
+        /// The setting, such as `discovery.srv`.
+        key: &'static str,
+        /// The feature, such as `dns`.
+        feature: &'static str,
+    },
     /// The operating system's random number generator failed.
     #[error("the operating system gave no random numbers: {0}")]
     Random(getrandom::Error),

@@ -25,6 +25,7 @@ const PREFIX_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often to peek again while fewer than five bytes have arrived.
 const PEEK_INTERVAL: Duration = Duration::from_millis(10);
 /// How many connections may wait for the Erlang node.
+#[cfg(feature = "erlang")]
 const MAX_PENDING: usize = 64;
 
 /// Where the connections of Erlang nodes go, if an Erlang node shares the port.
@@ -34,6 +35,7 @@ pub(crate) struct ErlangConnections(Mutex<Option<mpsc::Sender<Stream>>>);
 impl ErlangConnections {
     /// Routes Erlang connections to the returned receiver until it is dropped. Returns `None` if
     /// another node has already claimed them.
+    #[cfg(feature = "erlang")]
     pub(crate) fn claim(&self) -> Option<mpsc::Receiver<Stream>> {
         let mut receiver = self.0.lock();
         if receiver.as_ref().is_some_and(|receiver| !receiver.is_closed()) {

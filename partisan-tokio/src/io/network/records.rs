@@ -1,6 +1,5 @@
 //! The DNS records through which nodes can be discovered.
 
-use hickory_resolver::proto::rr::Name;
 use partisan_proto::Address;
 use partisan_proto::types::Host;
 
@@ -8,6 +7,7 @@ use crate::types::discovery_error::DiscoveryError;
 
 /// The records to look up.
 #[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "dns"), expect(dead_code, reason = "only the resolver reads the fields"))]
 pub(crate) enum Records {
     /// The addresses (A and AAAA) of a host whose nodes all use one port.
     Host(String, u16),
@@ -36,6 +36,13 @@ impl Records {
     }
 }
 
+#[cfg(feature = "dns")]
 fn is_name(name: &str) -> bool {
-    Name::from_str_relaxed(name).is_ok()
+    hickory_resolver::proto::rr::Name::from_str_relaxed(name).is_ok()
+}
+
+/// No name is ever looked up, because the node refuses these settings and names the missing feature.
+#[cfg(not(feature = "dns"))]
+const fn is_name(_name: &str) -> bool {
+    true
 }

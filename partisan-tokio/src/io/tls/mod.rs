@@ -57,6 +57,7 @@ pub(crate) async fn prepare(
 
 /// Like [`prepare`], for a protocol in which peers do not send their names before the TLS
 /// handshake. Certificates may therefore have any name.
+#[cfg(feature = "erlang")]
 pub(crate) fn prepare_unnamed(
     machine: &Machine,
     tls: &TlsConfig,

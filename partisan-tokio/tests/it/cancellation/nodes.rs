@@ -1,10 +1,14 @@
 //! Starting nodes, and the names and monitors of a member of an Erlang cluster.
 
+use partisan_tokio::Node;
+#[cfg(feature = "erlang")]
+use partisan_tokio::erlang;
 use partisan_tokio::testing::SimulatedNetwork;
-use partisan_tokio::{Node, erlang};
 
 use super::{SETTLE, at_each_moment};
-use crate::support::{DEADLINE, in_network, pass, settings, soon};
+#[cfg(feature = "erlang")]
+use crate::support::{DEADLINE, soon};
+use crate::support::{in_network, pass, settings};
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_start_of_a_node_frees_its_address() {
@@ -29,6 +33,7 @@ async fn a_dropped_start_of_a_node_frees_its_address() {
 }
 
 /// A member of an Erlang cluster that at most two remote monitors may watch.
+#[cfg(feature = "erlang")]
 async fn erlang_member(network: &SimulatedNetwork, host: &str) -> (Node, erlang::Node) {
     let native =
         Node::start(in_network(network, settings(&format!("native@{host}")))).await.unwrap();
@@ -39,6 +44,7 @@ async fn erlang_member(network: &SimulatedNetwork, host: &str) -> (Node, erlang:
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg(feature = "erlang")]
 async fn a_dropped_registration_in_an_erlang_cluster_frees_its_name() {
     at_each_moment(async |cancel| {
         let (_native, member) = erlang_member(&SimulatedNetwork::new(1), "one").await;
@@ -56,6 +62,7 @@ async fn a_dropped_registration_in_an_erlang_cluster_frees_its_name() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg(feature = "erlang")]
 async fn a_dropped_monitor_in_an_erlang_cluster_does_not_count_toward_the_limit() {
     at_each_moment(async |cancel| {
         let network = SimulatedNetwork::new(1);

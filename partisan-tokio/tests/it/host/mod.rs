@@ -3,7 +3,7 @@
 mod blocking_pool;
 #[cfg(feature = "http")]
 mod http;
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", feature = "dns"))]
 mod name_servers;
 mod runtimes;
 #[cfg(target_os = "linux")]

@@ -11,7 +11,7 @@ use partisan_proto::types::{HandlerName, MessageId};
 use partisan_proto::wire::BroadcastMessage;
 use partisan_tokio::discovery::{ContactFile, Discover, Discovering, Found};
 use partisan_tokio::messaging::{BroadcastHandler, HandlerError};
-use partisan_tokio::{Contact, Node, StartError, erlang};
+use partisan_tokio::{Contact, Node, StartError};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
@@ -39,7 +39,14 @@ fn a_runtime_without_timers_fails_the_start() {
     let error = runtime.block_on(Node::start(settings("a@127.0.0.1"))).unwrap_err();
     assert!(matches!(error, StartError::NoTimers), "{error}");
     assert!(error.to_string().contains("enable_all()"), "{error}");
+}
 
+#[test]
+#[cfg(feature = "erlang")]
+fn a_runtime_without_timers_fails_the_start_of_an_erlang_node() {
+    use partisan_tokio::erlang;
+
+    let runtime = Builder::new_current_thread().enable_io().build().unwrap();
     let started = runtime.block_on(erlang::Node::start(erlang::Settings::new("a@127.0.0.1")));
     assert!(matches!(started, Err(erlang::StartError::NoTimers)));
 }

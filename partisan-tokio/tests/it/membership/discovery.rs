@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
+#[cfg(feature = "cli")]
 use std::process::Command;
 
 use partisan_proto::config::HyParViewConfig;
@@ -249,6 +250,7 @@ async fn a_contact_file_is_reloaded_when_it_changes_and_its_errors_are_reported(
 }
 
 #[test]
+#[cfg(feature = "cli")]
 fn the_program_refuses_providers_that_it_cannot_use() {
     for (given, expected) in [
         ("dns:10.0.0.1:9000", "`10.0.0.1:9000` is no host name"),

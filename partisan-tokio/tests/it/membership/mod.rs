@@ -2,6 +2,7 @@
 
 mod addresses;
 mod canceled_joins;
+#[cfg(feature = "dns")]
 mod discovery;
 mod managers;
 mod recovery;

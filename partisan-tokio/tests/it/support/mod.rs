@@ -3,6 +3,7 @@
 
 pub mod authority;
 pub mod counter;
+#[cfg(feature = "dns")]
 pub mod dns;
 pub mod hung_client;
 mod isolation;
