@@ -102,7 +102,7 @@
 //!
 //! # Batches of broadcasts
 //!
-//! The driver of a `Node` can call `Node::enable_broadcast_batches` so that a burst of broadcasts
+//! The driver of a `Node` can set `DriverOptions::has_broadcast_batches` so that a burst of broadcasts
 //! travels as one batch, which `Endpoint` and `Overlay` do not do.
 //!
 //! # In a game engine

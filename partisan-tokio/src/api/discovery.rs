@@ -31,7 +31,8 @@ impl Node {
     /// Like [`Node::discover`], for every provider in `config`.
     ///
     /// # Errors
-    /// [`StartError::Discovery`] if a configured name is invalid.
+    /// [`StartError::Discovery`] if a configured name is invalid; [`StartError::MissingFeature`] if a provider
+    /// needs the feature `dns`.
     pub fn discover_all(&self, config: &DiscoveryConfig) -> Result<Vec<Discovery>, StartError> {
         // Create all tasks before spawning any. Otherwise the first could finish its lookup, and
         // the node could count as ready, before the others are registered.

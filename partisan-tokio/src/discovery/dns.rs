@@ -38,6 +38,11 @@ const TTL_QUERY_TIMEOUT: Duration = FALLBACK_DELAY.saturating_add(Duration::from
 /// answers within the resolver's timeout. But if the server that returned an SRV record does not know its target,
 /// the others get only 100 ms.
 ///
+/// The resolver's timeout is 5 s by default, so a public fallback server cannot hide an internal name. The server that
+/// returned an SRV record also decides the address of its host: the node waits up to 1 s for it before it takes another
+/// one's answer, so a public server's wildcard does not override an internal address. If `resolv.conf` lists no server,
+/// the node asks `127.0.0.1`.
+///
 /// End an SRV name with a dot if it exists in several search domains. Without the dot, the node tries
 /// the domains in order on each server. It also asks a server for the next domain if that server is
 /// still silent 100 ms after another one's denial. Another server's failure, such as SERVFAIL, does

@@ -128,6 +128,18 @@
 //! `max_frame` is 64 MiB by default, like `max_message_size` in Partisan 6, which closes the
 //! connection on a larger frame. Partisan 5 has no limit.
 //!
+//! # Limits
+//!
+//! Input is bounded: 64 MiB per frame, 1,048,576 elements and 256 levels per term, and 4,096 members. The node never
+//! forwards a node spec that would crash Erlang nodes. It rejects Erlang nodes with an unsupported manager, and
+//! explains why. Under HyParView it has up to 5 neighbors and a passive view of 30 nodes. These sizes are fixed, but
+//! need not match those of Erlang nodes. TLS uses the algorithms of native nodes.
+//!
+//! # Erlang counterparts
+//!
+//! `Node::send` and `Node::send_acknowledged` correspond to `partisan:forward_message`, and `Call::reject` to `exit/1`
+//! in the server. `remote_ref_format` may be `improper_list` (the default) or `uri`.
+//!
 //! # Authentication
 //!
 //! - Each key file of `partisan erlang` contains one key. If it is text, the trailing newline is
