@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use partisan_fuzz::corpus;
+use partisan_proto::internals::wire::{PartitionMessage, RelayMessage, RelayNotice};
 use partisan_proto::types::{Bounded, ClusterName, Reference, Refusal};
 use partisan_proto::wire::{
     Confirm, ControlMessage, Destination, Digest, Frame, GoodbyeReason, Gossip, Hello, PartitionId,
-    PartitionMessage, RelayFailure, RelayHeader, RelayId, RelayMessage, RelayNotice, RelayedFrame,
-    encode,
+    RelayFailure, RelayHeader, RelayId, RelayedFrame, encode,
 };
 use partisan_proto::{
     ChannelName, ChannelOptions, Channels, Incarnation, NodeId, NodeName, NodeSpec,

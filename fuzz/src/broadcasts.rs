@@ -7,8 +7,9 @@ use std::sync::Arc;
 use arbitrary::Arbitrary;
 use partisan_proto::config::{HandlerOptions, StoreConfig};
 use partisan_proto::interface::{ExchangeSelector, QuestionId, Response};
+use partisan_proto::internals::wire::PlumtreeMessage;
 use partisan_proto::types::{ConnectionId, HandlerId, HandlerName, Instance, MessageId, Ticket};
-use partisan_proto::wire::{BroadcastMessage, ControlMessage, Custom, Frame, PlumtreeMessage};
+use partisan_proto::wire::{BroadcastMessage, ControlMessage, Custom, Frame};
 use partisan_proto::{Action, Broadcast, Command, Config, Duration, Event, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 

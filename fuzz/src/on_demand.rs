@@ -7,8 +7,9 @@ use arbitrary::Arbitrary;
 use bytes::Bytes;
 use partisan_proto::config::OnDemandConfig;
 use partisan_proto::driver::queues::Room;
+use partisan_proto::internals::wire::OnDemandMessage;
 use partisan_proto::types::Ticket;
-use partisan_proto::wire::{ControlMessage, Destination, Frame, OnDemandMessage, ProcessMessage};
+use partisan_proto::wire::{ControlMessage, Destination, Frame, ProcessMessage};
 use partisan_proto::{ChannelId, Command, Config, Duration, Event, NodeId, Send};
 
 use crate::arena::{Arena, Outcome};

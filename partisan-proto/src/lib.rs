@@ -79,6 +79,8 @@ pub mod endpoint;
 #[cfg(feature = "erlang")]
 pub mod erlang;
 pub mod interface;
+#[doc(hidden)]
+pub mod internals;
 pub mod membership;
 pub mod messaging;
 pub mod monitors;

@@ -77,6 +77,8 @@
 pub mod check;
 pub mod draw;
 pub mod explore;
+#[doc(hidden)]
+pub mod internals;
 pub mod measure;
 pub mod network;
 pub mod picture;
@@ -87,12 +89,13 @@ pub mod services;
 pub mod tier;
 pub mod world;
 
+mod paper;
+
 #[path = ""]
 pub mod showcase {
-    //! Sample applications and reproductions of published experiments, in the protocol simulator.
+    //! Sample applications in the protocol simulator.
 
     pub mod applications;
-    pub mod paper;
 }
 
 /// The service simulator. Build with the cargo feature `services` to get it.
@@ -105,8 +108,6 @@ pub use network::latency::Latency;
 pub use network::rules::{InFlight, Verdict};
 #[doc(inline)]
 pub use network::{Cut, Death, NetworkOptions};
-#[doc(inline)]
-pub use run::sparse::Sparse;
 #[doc(inline)]
 pub use run::story::Story;
 #[doc(inline)]

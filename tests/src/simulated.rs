@@ -14,7 +14,9 @@ use partisan_proto::wire::PartitionId;
 use partisan_proto::{
     Command, Config, Duration, Instant, Member, Node, NodeId, NodeSpec, Notification, ProcessId,
 };
-use partisan_sim::run::fault::{FaultClass, draw_faults};
+use partisan_sim::internals;
+use partisan_sim::internals::run::draw_faults;
+use partisan_sim::run::fault::FaultClass;
 use partisan_sim::{Latency, NetworkOptions, Restart, Wire, World, WorldOptions, check, tier};
 
 use crate::{Answered, Asked, Cluster, Notice, Told};
@@ -123,7 +125,7 @@ impl Simulated {
             ..WorldOptions::default()
         });
         check::watch(&mut world);
-        world.check(check::hyparview::SoundViews::default());
+        world.check(internals::check::hyparview::SoundViews::default());
         Self { world, seed, records: Vec::new() }
     }
 

@@ -3,13 +3,14 @@
 use arbitrary::Arbitrary;
 use bytes::Bytes;
 use partisan_proto::interface::Server;
+use partisan_proto::internals::wire::LeaseMessage;
 use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
 use partisan_proto::processes::behaviour::{Protocol, ServerRef};
 use partisan_proto::processes::groups::{GROUP_HANDLER, GroupCall, GroupServer};
 use partisan_proto::processes::leases::{LeaseCall, LeaseServer, VoteRequest};
 use partisan_proto::processes::topics::{TopicCall, TopicServer, WhenFull};
 use partisan_proto::types::{Bounded, HandlerId, Serial, Target, write_whole};
-use partisan_proto::wire::{ControlMessage, Destination, Frame, LeaseMessage, ServerAt};
+use partisan_proto::wire::{ControlMessage, Destination, Frame, ServerAt};
 use partisan_proto::{Broadcast, Duration, ProcessId, ProcessName};
 
 use super::cluster::{Cluster, MEMBER, lease_options, name, topic};

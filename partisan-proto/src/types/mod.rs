@@ -18,14 +18,14 @@ pub(crate) mod placeholder;
 #[doc(hidden)]
 pub mod planted;
 mod process;
-mod random;
+pub(crate) mod random;
 pub(crate) mod ranges;
 mod readable;
 mod reference;
 pub(crate) mod rtt;
 #[cfg(feature = "cbor")]
 mod self_describing;
-mod serialized;
+pub(crate) mod serialized;
 #[doc(hidden)]
 pub mod shared_map;
 mod spec;
@@ -53,7 +53,8 @@ pub use id::{
     Ticket,
 };
 pub use process::{MonitorId, ProcessId, ReplyTo, RequestId, Serial, Target, TimerId};
-pub use random::{Nonces, Random, Seed};
+pub use random::Seed;
+pub(crate) use random::{Nonces, Random};
 pub use reference::{ParseReferenceError, Reference, ReferenceError};
 #[cfg(feature = "cbor")]
 pub(crate) use self_describing::Explanation;
@@ -62,11 +63,9 @@ pub(crate) use self_describing::Explanation;
 pub use self_describing::{Binary, read_declared, read_or_explain, write_declared};
 #[cfg(feature = "cbor")]
 pub use self_describing::{SelfDescribing, SelfDescribingError};
-pub(crate) use serialized::append_flat;
-pub use serialized::{NotWritten, append, into_payload, write_behind, write_stored, write_whole};
-pub use spec::{
-    Address, ChannelSpec, Host, MAX_ADDRESSES, MAX_TAGS, Member, NodeSpec, parse_addresses,
-};
+pub(crate) use serialized::{NotWritten, append, append_flat, into_payload, write_stored};
+pub use serialized::{write_behind, write_whole};
+pub use spec::{Address, ChannelSpec, Host, MAX_ADDRESSES, MAX_TAGS, Member, NodeSpec};
 pub use time::{Duration, Instant};
 pub use trace::TraceParent;
 pub(crate) use whole::read_flat;

@@ -59,7 +59,7 @@ fn copy(short: &[u8]) -> Bytes {
 /// # Errors
 /// The value cannot be serialized, or could not be read back.
 #[inline]
-pub fn write_stored(
+pub(crate) fn write_stored(
     prefix: &[u8],
     value: &(impl Serialize + ?Sized),
     store: fn(&[u8]) -> Bytes,

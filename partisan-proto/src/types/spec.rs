@@ -1,7 +1,6 @@
 //! What a node announces about itself: its name, addresses, channels and tags.
 
 use alloc::boxed::Box;
-use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -350,15 +349,6 @@ impl<'a> arbitrary::Arbitrary<'a> for NodeSpec {
         Self::new(u.arbitrary()?, alloc::vec![address], &channels, Vec::new())
             .map_err(|_| arbitrary::Error::IncorrectFormat)
     }
-}
-
-/// Parses a list of addresses that are separated by commas.
-///
-/// # Errors
-/// Returns the first part that is not a valid address, and the reason.
-pub fn parse_addresses(text: &str) -> Result<Vec<Address>, (String, AddressError)> {
-    let pieces = text.split(',').map(str::trim).filter(|piece| !piece.is_empty());
-    pieces.map(|piece| piece.parse().map_err(|error| (piece.into(), error))).collect()
 }
 
 /// A member of the cluster, as the membership manager knows it.

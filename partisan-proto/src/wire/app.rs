@@ -142,7 +142,7 @@ pub(super) fn payload(rest: Bytes) -> Bytes {
 
 /// Appends a header to `out`. The payload must follow it.
 #[inline]
-pub fn encode_app_header(header: &AppHeader, out: &mut Vec<u8>) {
+pub(crate) fn encode_app_header(header: &AppHeader, out: &mut Vec<u8>) {
     put_destination(&header.destination, out);
 }
 

@@ -23,7 +23,7 @@ use crate::types::{HandlerId, MessageId};
 
 /// The bit of [`Hello::features`](super::Hello::features) for nodes that accept
 /// [batches](BroadcastMessage::is_batch) of broadcasts.
-pub const FEATURE_BROADCAST_BATCHES: u64 = 1 << 13;
+pub(crate) const FEATURE_BROADCAST_BATCHES: u64 = 1 << 13;
 
 /// The maximum number of messages in a batch.
 pub(crate) const MAX_BATCH_MESSAGES: usize = 512;

@@ -8,11 +8,6 @@ use super::DecodeError;
 use super::batch::contents_of;
 use crate::types::{HandlerId, Incarnation, Instance, MessageId, NodeId};
 
-/// The [`Hello::features`](super::Hello::features) bit for direct control broadcasts. A node that
-/// sets it does not forward a library-internal broadcast to peers that the origin sent it to.
-#[doc(alias = "direct control broadcast")]
-pub const FEATURE_DIRECT_NEWS: u64 = 1 << 12;
-
 /// The maximum length of a broadcast message's key, in bytes.
 pub const MAX_KEY: usize = 255;
 /// The maximum header length. Senders subtract it from the frame limit to get the payload limit.

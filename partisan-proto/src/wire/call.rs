@@ -13,14 +13,6 @@ use crate::types::{
     append_flat,
 };
 
-/// The [`Hello::features`](super::Hello::features) bit for deadline propagation in requests. See
-/// [`RequestHeader::with_timeout`].
-pub const FEATURE_TIMEOUTS: u64 = 1 << 9;
-
-/// The [`Hello::features`](super::Hello::features) bit for trace context propagation in requests.
-/// See [`RequestHeader::mark_trace`].
-pub const FEATURE_TRACES: u64 = 1 << 11;
-
 /// The [`Hello::features`](super::Hello::features) bit for the fingerprints of requests and replies.
 pub(crate) const FEATURE_FINGERPRINTS: u64 = 1 << 27;
 

@@ -1,7 +1,7 @@
 //! Compressed frames, each of which wraps one complete frame as an LZ4 block.
 //!
 //! The kind of a frame shows that it is compressed, so the two sides of a channel need not be
-//! configured alike. A node advertises support in its hello ([`FEATURE_LZ4`]).
+//! configured alike. Every node accepts compressed frames.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -11,8 +11,6 @@ use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
 
 use super::{DecodeError, FRAME_PREFIX};
 
-/// The [`Hello::features`](super::Hello::features) bit for accepting compressed frames.
-pub const FEATURE_LZ4: u64 = 1;
 /// The minimum frame size for compression, in bytes. Compressing shorter frames saves too little.
 #[doc(alias = "compression threshold")]
 pub const COMPRESS_FROM: usize = 256;

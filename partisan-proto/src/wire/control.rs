@@ -27,6 +27,9 @@ pub type Proof = [u8; 32];
 ///
 /// The variants and their fields never change. Later releases send their new messages in
 /// [`Custom`](Self::Custom), under [reserved names](super::Custom::NAME).
+///
+/// The variants of the built-in protocols, such as HyParView, Plumtree and leases, are hidden. They
+/// are not part of the API, so give a `match` on this enum a wildcard arm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum ControlMessage {
@@ -49,16 +52,22 @@ pub enum ControlMessage {
     /// The gossip of the full-mesh strategy.
     Gossip(Gossip),
     /// A message of the HyParView manager.
+    #[doc(hidden)]
     HyParView(HyParViewMessage),
     /// A message of the SCAMP strategies.
+    #[doc(hidden)]
     Scamp(ScampMessage),
     /// A message of the client-server manager.
+    #[doc(hidden)]
     Star(StarMessage),
     /// A Plumtree message that maintains the broadcast trees.
+    #[doc(hidden)]
     Plumtree(PlumtreeMessage),
     /// A notice about a relayed message, on its way back to the message's origin.
+    #[doc(hidden)]
     Relay(RelayMessage),
     /// A message that starts or ends an injected network partition (fault injection).
+    #[doc(hidden)]
     Partition(PartitionMessage),
     /// A signal between processes.
     Process(Box<ProcessMessage>),
@@ -82,6 +91,7 @@ pub enum ControlMessage {
         previous: Box<Proof>,
     },
     /// A message between lease servers.
+    #[doc(hidden)]
     Lease(Box<LeaseMessage>),
     /// The sender's driver presents a renewed certificate. Sent only to peers that agreed on
     /// [`tls_protocol`](super::tls_protocol).
@@ -89,7 +99,8 @@ pub enum ControlMessage {
     /// A message of a custom manager or strategy.
     Custom(Box<CustomMessage>),
     /// A message about a session on demand. Sent only to peers with
-    /// [`FEATURE_ON_DEMAND`](super::FEATURE_ON_DEMAND).
+    /// `FEATURE_ON_DEMAND`.
+    #[doc(hidden)]
     OnDemand(Box<OnDemandMessage>),
 }
 

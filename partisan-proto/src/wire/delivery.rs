@@ -77,11 +77,11 @@ const ID: u8 = 4;
 
 impl Terms {
     /// The maximum encoded length, in bytes.
-    pub const LONGEST: usize = 1 + 8 + 8 + 16;
+    pub(crate) const LONGEST: usize = 1 + 8 + 8 + 16;
 
     /// Whether no option is set, in which case the encoding is empty.
     #[must_use]
-    pub fn are_none(&self) -> bool {
+    pub(crate) fn are_none(&self) -> bool {
         *self == Self::default()
     }
 

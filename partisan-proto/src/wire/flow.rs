@@ -8,10 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::{Destination, StableHasher};
 use crate::types::{ChannelName, HandlerId};
 
-/// The [`Hello::features`](super::Hello::features) bit for flow control: the node pauses sending
-/// when a receiver asks it to.
-pub const FEATURE_FLOW: u64 = 1 << 1;
-
 /// Flow control messages from a node to its senders. A pause does not outlast the session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]

@@ -308,7 +308,7 @@ fn take_header<T: Header>(body: &mut Bytes) -> Result<Box<T>, DecodeError> {
 
 /// The kind byte of the frame at the front of `buffer`, if it has arrived.
 #[must_use]
-pub fn peek_kind(buffer: &[u8]) -> Option<u8> {
+pub(crate) fn peek_kind(buffer: &[u8]) -> Option<u8> {
     buffer.get(4).copied()
 }
 

@@ -16,6 +16,17 @@ pub const PROTOCOL_VERSION: u16 = 1;
 ///
 /// These are the bits 0, 1, 3 to 5, 7 to 9, 11, 12, 14, 19 and 22 to 24. Nodes of 0.1.12 check them
 /// one by one, so none of them can be reused.
+///
+/// | Bit | What the node supports |
+/// |---|---|
+/// | 0 | Compressed frames |
+/// | 1 | Flow control: it pauses sending when a receiver asks it to |
+/// | 3 | Signals on the lanes of all channels, in FIFO order with a process's messages |
+/// | 4, 7, 8 | Lease messages, fencing tokens, and the exchange of lease options with previous voters |
+/// | 5 | [Custom messages](super::FEATURE_CUSTOM) |
+/// | 9, 11 | [Timeouts](super::RequestHeader::with_timeout) and [trace contexts](super::RequestHeader::mark_trace) in requests |
+/// | 12 | Direct control broadcasts, which it does not forward to peers that the origin has sent them to |
+/// | 14 | Acknowledgments and credit for broadcasts, and address lookups on the membership connection |
 pub const BASELINE_FEATURES: u64 = 0x01C8_5BBB;
 
 /// The [`Hello::features`] bit for upgrading a connection to TLS. An acceptor sets it only if the
@@ -54,7 +65,7 @@ impl VersionRange {
 
     /// The newest version that both nodes speak.
     #[must_use]
-    pub fn common(self, other: Self) -> Option<u16> {
+    pub(crate) fn common(self, other: Self) -> Option<u16> {
         let newest = self.most.min(other.most);
         (newest >= self.least.max(other.least)).then_some(newest)
     }

@@ -8,9 +8,9 @@ use super::{Bounded, Introduction};
 use crate::types::{Incarnation, Instance, NodeId};
 
 /// The maximum number of node descriptors ([`Introduction`]) in one message.
-pub const MAX_INTRODUCTIONS: usize = 32;
+pub(crate) const MAX_INTRODUCTIONS: usize = 32;
 /// The maximum number of nodes on the path of a shuffle, including its origin.
-pub const MAX_PATH: usize = 64;
+pub(crate) const MAX_PATH: usize = 64;
 
 /// Descriptors of nodes that the receiver may not know.
 pub type Introductions = Bounded<Introduction, MAX_INTRODUCTIONS>;

@@ -48,7 +48,7 @@ mod app;
 mod batch;
 mod broadcast;
 mod call;
-mod call_frame;
+pub(crate) mod call_frame;
 mod compress;
 mod control;
 mod custom;
@@ -56,23 +56,23 @@ mod delivery;
 mod discovery;
 mod fetch;
 mod flow;
-mod frame;
+pub(crate) mod frame;
 pub(crate) mod frames;
 mod hash;
 mod header;
 mod hello;
-mod hyparview;
-mod lease;
-mod on_demand;
-mod partition;
-mod plumtree;
+pub(crate) mod hyparview;
+pub(crate) mod lease;
+pub(crate) mod on_demand;
+pub(crate) mod partition;
+pub(crate) mod plumtree;
 mod process;
 mod progress;
 mod refuse;
-mod relay;
-mod scamp;
+pub(crate) mod relay;
+pub(crate) mod scamp;
 mod secrets;
-mod star;
+pub(crate) mod star;
 #[cfg(test)]
 pub(crate) mod strategies;
 #[cfg(test)]
@@ -83,17 +83,16 @@ mod varint;
 #[doc(no_inline)]
 pub use crate::types::{Bounded, DecodeError, read_whole};
 pub(crate) use ages::AgeMessage;
-pub use app::{AppHeader, Destination, DestinationName, MAX_APP_HEADER, encode_app_header};
-pub use batch::FEATURE_BROADCAST_BATCHES;
-pub(crate) use batch::{BatchBuilder, BatchCursor, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};
-pub use broadcast::{BroadcastMessage, FEATURE_DIRECT_NEWS, MAX_BROADCAST_HEADER, MAX_KEY};
-pub(crate) use call::FEATURE_FINGERPRINTS;
-pub use call::{
-    FEATURE_TIMEOUTS, FEATURE_TRACES, MAX_REQUEST_HEADER, ReplyHeader, RequestHeader, ServerAt,
+pub(crate) use app::encode_app_header;
+pub use app::{AppHeader, Destination, DestinationName, MAX_APP_HEADER};
+pub(crate) use batch::{
+    BatchBuilder, BatchCursor, FEATURE_BROADCAST_BATCHES, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES,
 };
-#[doc(hidden)]
-pub use call_frame::CallFrame;
-pub use compress::{COMPRESS_FROM, FEATURE_LZ4};
+pub use broadcast::{BroadcastMessage, MAX_BROADCAST_HEADER, MAX_KEY};
+pub(crate) use call::FEATURE_FINGERPRINTS;
+pub use call::{MAX_REQUEST_HEADER, ReplyHeader, RequestHeader, ServerAt};
+pub(crate) use call_frame::CallFrame;
+pub use compress::COMPRESS_FROM;
 pub use control::{
     Accept, Confirm, ControlMessage, Delta, Digest, Entry, GoodbyeReason, Gossip,
     MAX_CONTROL_FRAME, MAX_DELTA, MAX_SUMMARY, Presence, Proof, Request, Summary, SummaryEntry,
@@ -108,50 +107,48 @@ pub use delivery::{
 };
 pub(crate) use discovery::{DiscoveryBegan, HAS_DISCOVERY, HAS_NO_DISCOVERY};
 pub(crate) use fetch::{FEATURE_FETCH, FETCH_ACK_INTERVAL, FetchMessage};
-pub use flow::{FEATURE_FLOW, FlowMessage, ReceiverId};
+pub use flow::{FlowMessage, ReceiverId};
 pub use frame::{
-    Decoded, FRAME_PREFIX, Frame, MAX_HELLO_FRAME, MIN_FRAME_LIMIT, compress_frame, decode, encode,
-    encode_app, encode_broadcast, encode_newest, encode_relayed, encode_reliable, encode_reply,
-    encode_request, missing, peek_kind,
+    Decoded, Frame, MAX_HELLO_FRAME, MIN_FRAME_LIMIT, compress_frame, decode, encode, missing,
 };
+pub(crate) use frame::{FRAME_PREFIX, encode_app, encode_reply, encode_request, peek_kind};
+pub use frames::Frames;
 pub(crate) use frames::peek_process_message;
-pub use frames::{BroadcastRun, Frames, ReliableRun};
 pub use hash::StableHasher;
 pub use hello::{
     BASELINE_FEATURES, FEATURE_TLS, Hello, Nonce, PROTOCOL_VERSION, Role, VersionRange,
 };
-pub use hyparview::{
-    Costs, Declined, DisconnectReason, HyParViewMessage, Introductions, MAX_INTRODUCTIONS,
-    MAX_PATH, NeighborAccept, NeighborDecline, NeighborEnd, NeighborRequest, Optimize, Priority,
-    Replace, Round, Shuffle, ShuffleReply, Switch, Verdict, Walk,
+pub(crate) use hyparview::{
+    Costs, Declined, DisconnectReason, HyParViewMessage, Introductions, NeighborAccept,
+    NeighborDecline, NeighborEnd, NeighborRequest, Optimize, Priority, Replace, Round, Shuffle,
+    ShuffleReply, Switch, Verdict, Walk,
 };
-pub use lease::{
-    FEATURE_FENCES, FEATURE_LEASE_OPTIONS, FEATURE_LEASES, LeaseMessage, MAX_LEASE_CONTENT,
-};
+pub(crate) use lease::LeaseMessage;
 pub(crate) use on_demand::{
     ADDRESS_HANDLER, ADDRESS_HANDLER_ID, AddressAnnouncement, DIALS_ON_DEMAND, DIALS_PREFERRED,
-    DIALS_VOTER, MAX_SOUGHT,
+    DIALS_VOTER, FEATURE_ON_DEMAND, MAX_SOUGHT, OnDemandMessage,
 };
-pub use on_demand::{FEATURE_ON_DEMAND, OnDemandMessage};
-pub use partition::{MAX_PARTITIONS, PartitionId, PartitionMessage};
-pub use plumtree::{
+pub(crate) use partition::PartitionMessage;
+pub use partition::{MAX_PARTITIONS, PartitionId};
+#[cfg(test)]
+pub(crate) use plumtree::MAX_NOT_FOUND;
+pub(crate) use plumtree::{
     Announcement, Graft, Heartbeat, Holdings, MAX_ANNOUNCED, MAX_HEARTBEATS, MAX_HOLDINGS,
-    MAX_NOT_FOUND, PlumtreeMessage, Range, Subject, TreeId, Wanted,
+    PlumtreeMessage, Range, Subject, TreeId, Wanted,
 };
-pub use process::{FEATURE_ORDER, ProcessAt, ProcessMessage, TargetAt};
-pub use progress::FEATURE_BROADCAST_FLOW;
+pub use process::{ProcessAt, ProcessMessage, TargetAt};
 pub(crate) use progress::{
     FlowStatus, MAX_STATUS_ORIGINS, MAX_STATUS_RANGES, MAX_TRAFFIC_HANDLERS, Progress, RangeList,
     SUMMARY_BUCKETS, StatusKind, Traffic,
 };
 pub use refuse::Refuse;
 pub use relay::{
-    MAX_RELAY_HEADER, MAX_RELAY_TTL, RelayFailure, RelayHeader, RelayId, RelayMessage, RelayNotice,
-    RelayedFrame,
+    MAX_RELAY_HEADER, MAX_RELAY_TTL, RelayFailure, RelayHeader, RelayId, RelayedFrame,
 };
-pub use scamp::{Introduction, ScampMessage};
+pub(crate) use relay::{RelayMessage, RelayNotice};
+pub(crate) use scamp::{Introduction, ScampMessage};
 pub(crate) use secrets::{FEATURE_SECRET_PROOFS, SecretProofs};
-pub use star::{StarMessage, StarPiece};
+pub(crate) use star::{StarMessage, StarPiece};
 pub use tls::{MAX_CERTIFICATE, MAX_CHAIN, MAX_SIGNATURE, RenewedCertificate, tls_protocol};
 
 pub(crate) use frames::detach;

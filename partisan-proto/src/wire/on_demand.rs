@@ -29,7 +29,7 @@ use super::{Bounded, Frame, ProcessMessage};
 use crate::types::{HandlerId, Incarnation, NodeId, NodeSpec, Refusal};
 
 /// The [`Hello::features`](super::Hello::features) bit of nodes with sessions on demand enabled.
-pub const FEATURE_ON_DEMAND: u64 = 1 << 10;
+pub(crate) const FEATURE_ON_DEMAND: u64 = 1 << 10;
 /// The hello bit with which a connector requests a session on demand.
 pub(crate) const DIALS_ON_DEMAND: u32 = 1 << 16;
 /// The hello bit with which a connector says that it needs the acceptor as a lease voter.

@@ -8,14 +8,14 @@ use super::{Bounded, MAX_KEY};
 use crate::types::{HandlerId, Instance, MessageId};
 
 /// The maximum number of heartbeats in one message.
-pub const MAX_HEARTBEATS: usize = 256;
+pub(crate) const MAX_HEARTBEATS: usize = 256;
 /// The maximum number of entries in one IHAVE or GRAFT. With keys of maximum length, they fill
 /// about half a control frame.
-pub const MAX_ANNOUNCED: usize = 128;
+pub(crate) const MAX_ANNOUNCED: usize = 128;
 /// The maximum number of message IDs in one [`PlumtreeMessage::NotFound`].
-pub const MAX_NOT_FOUND: usize = 1024;
+pub(crate) const MAX_NOT_FOUND: usize = 1024;
 /// The maximum number of ranges in one [`Holdings`].
-pub const MAX_HOLDINGS: usize = 1024;
+pub(crate) const MAX_HOLDINGS: usize = 1024;
 
 /// The messages that maintain broadcast trees: see `messaging::broadcast`. The broadcast messages
 /// themselves travel in frames of their own ([`BroadcastMessage`](super::BroadcastMessage)).

@@ -12,10 +12,6 @@ use crate::types::{
     Serial, Target,
 };
 
-/// The [`Hello::features`](super::Hello::features) bit of nodes that keep a process's signals in
-/// FIFO order with its messages. They accept signals on the lanes of all channels.
-pub const FEATURE_ORDER: u64 = 1 << 3;
-
 /// Signals between the processes of two nodes. They are scoped to the session: when it ends, the
 /// disconnect replaces every undelivered signal. See [`processes`](crate::processes).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

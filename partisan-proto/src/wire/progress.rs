@@ -5,11 +5,6 @@ use serde::{Deserialize, Serialize};
 use super::{Bounded, Custom};
 use crate::types::{HandlerId, Instance, NodeId};
 
-/// The [`Hello::features`](super::Hello::features) bit for nodes that acknowledge broadcasts, and send
-/// them only as far as their neighbors give credit. These nodes also accept address lookups on the
-/// membership connection.
-pub const FEATURE_BROADCAST_FLOW: u64 = 1 << 14;
-
 /// The number of digests in a [`StatusKind::Summary`].
 pub(crate) const SUMMARY_BUCKETS: usize = u16::BITS as usize;
 /// The maximum number of origins in one [`FlowStatus`].

@@ -29,7 +29,7 @@ impl From<Refusal> for Refuse {
 
 impl Refuse {
     /// Appends the body of the frame to `out`.
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let (code, detail) = match self.refusal {
             Refusal::Version => (1, 0),
             Refusal::Cluster => (2, 0),
@@ -62,7 +62,7 @@ impl Refuse {
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] when the body ends early.
-    pub fn decode(mut body: &[u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(mut body: &[u8]) -> Result<Self, DecodeError> {
         if body.len() < 2 + 8 {
             return Err(DecodeError::Truncated);
         }

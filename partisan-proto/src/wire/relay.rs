@@ -102,14 +102,14 @@ pub enum RelayedFrame {
 impl RelayedFrame {
     /// Whether this is an acknowledgement.
     #[must_use]
-    pub const fn acknowledges(self) -> bool {
+    pub(crate) const fn acknowledges(self) -> bool {
         matches!(self, Self::Acknowledgement { .. })
     }
 
     /// Whether this is a reliable message.
     #[doc(alias = "is_reliable")]
     #[must_use]
-    pub const fn must_arrive(self) -> bool {
+    pub(crate) const fn must_arrive(self) -> bool {
         matches!(self, Self::Reliable { .. })
     }
 
@@ -168,7 +168,7 @@ impl RelayedFrame {
 impl RelayHeader {
     /// How many bytes the header takes.
     #[must_use]
-    pub fn encoded_len(&self) -> usize {
+    pub(crate) fn encoded_len(&self) -> usize {
         let key = if self.key.is_some() { 8 } else { 0 };
         FIXED_LEN + key + self.cargo.encoded_len() + self.destination.header_len()
     }
@@ -178,7 +178,7 @@ impl RelayHeader {
     }
 
     /// Appends the header to `out`. The payload must follow it.
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64(self.id.origin.as_u64());
         out.put_u64(self.id.incarnation.0);
         out.put_u64(self.id.sequence);
@@ -198,7 +198,7 @@ impl RelayHeader {
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::BadHeader`].
-    pub fn decode(body: &Bytes) -> Result<(Self, Bytes), DecodeError> {
+    pub(crate) fn decode(body: &Bytes) -> Result<(Self, Bytes), DecodeError> {
         let mut rest = body.clone();
         if rest.len() < FIXED_LEN {
             return Err(DecodeError::Truncated);

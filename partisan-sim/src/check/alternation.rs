@@ -10,7 +10,7 @@ use crate::world::{Step, World};
 /// Up and down strictly alternate. A channel is up only while its node is up. A node goes down with
 /// the incarnation and the session with which it came up.
 #[derive(Debug, Default)]
-pub struct Alternation {
+pub(crate) struct Alternation {
     /// The state by observer and peer. An entry exists while the peer or one of its channels is up.
     up: OrderedMap<(usize, NodeId), Up>,
 }

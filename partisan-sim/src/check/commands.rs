@@ -9,7 +9,7 @@ use crate::world::{Happened, Step, World};
 
 /// Every command gets exactly one reply, unless its node crashes.
 #[derive(Debug, Default)]
-pub struct Commands {
+pub(crate) struct Commands {
     open: OrderedMap<(usize, Ticket), Instant>,
 }
 

@@ -18,7 +18,7 @@ const MAX_CHECKED_NODES: usize = 32;
 
 /// A node without a session with a peer dials it only a few times per minute.
 #[derive(Debug, Default)]
-pub struct Dialing {
+pub(crate) struct Dialing {
     /// The times of the latest dials, by node and peer.
     dials: OrderedMap<(usize, usize), VecDeque<Instant>>,
 }

@@ -11,7 +11,7 @@ use crate::world::{Happened, Step, World};
 /// This holds only if all nodes run the same manager and no frame is modified in transit.
 #[doc(alias = "no false positives")]
 #[derive(Debug, Default)]
-pub struct Honesty {
+pub(crate) struct Honesty {
     /// The nodes already reported for counting a forged broadcast, to report each only once.
     reported: OrderedSet<usize>,
 }

@@ -14,7 +14,7 @@ use crate::world::{Step, World};
 /// [`Order`](super::Order) detects a change of lane only if it causes reordering, which is rare.
 /// This checks the messages of the [workload](crate::run::workload).
 #[derive(Debug, Default)]
-pub struct Keys {
+pub(crate) struct Keys {
     /// The connection of the last message, by sender, receiver, channel and key.
     last: OrderedMap<(usize, u32, ChannelId, u64), ConnectionId>,
 }

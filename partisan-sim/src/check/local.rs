@@ -12,7 +12,7 @@ use crate::world::{Happened, Step, World};
 ///
 /// The world itself checks that a node sends only on open connections.
 #[derive(Debug, Default)]
-pub struct Local {}
+pub(crate) struct Local {}
 
 impl Checker for Local {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {

@@ -4,64 +4,43 @@
 //! cluster has had time to converge, for example by [`mesh`].
 
 mod alternation;
-mod arrival;
-pub mod broadcast;
+pub(crate) mod arrival;
+pub(crate) mod broadcast;
 mod commands;
 mod dialing;
-pub mod fixed;
+pub(crate) mod fixed;
 mod honesty;
-pub mod hyparview;
+pub(crate) mod hyparview;
 mod keys;
 mod local;
 pub mod mesh;
 mod order;
-mod partition;
+pub(crate) mod partition;
 pub(crate) mod payloads;
 mod pings;
-pub mod processes;
+pub(crate) mod processes;
 mod relay;
 mod removal;
-pub mod scamp;
+pub(crate) mod safety;
+pub(crate) mod scamp;
 mod send_queues;
-pub mod star;
+pub(crate) mod star;
 
-pub use alternation::Alternation;
-pub use arrival::Arrivals;
-pub use commands::Commands;
-pub use dialing::Dialing;
-pub use honesty::Honesty;
-pub use keys::Keys;
-pub use local::Local;
-pub use order::Order;
-pub use partition::Partitions;
-pub use pings::Pings;
-pub use relay::Relays;
-pub use removal::NoResurrection;
-pub use send_queues::SendQueues;
+pub(crate) use alternation::Alternation;
+pub(crate) use arrival::Arrivals;
+pub(crate) use commands::Commands;
+pub(crate) use dialing::Dialing;
+pub(crate) use honesty::Honesty;
+pub(crate) use keys::Keys;
+pub(crate) use local::Local;
+pub(crate) use order::Order;
+pub(crate) use partition::Partitions;
+pub(crate) use pings::Pings;
+pub(crate) use relay::Relays;
+pub(crate) use removal::NoResurrection;
+pub use safety::watch;
+pub(crate) use safety::watch_with;
+pub(crate) use send_queues::SendQueues;
 
 #[doc(inline)]
 pub use crate::world::{Checker, Violation, ViolationKind};
-
-use self::broadcast::Ledger;
-use crate::world::World;
-
-/// Adds all safety checkers.
-pub fn watch(world: &mut World) {
-    watch_with(world, &Ledger::default());
-}
-
-/// Like [`watch`], and records in `ledger` which node received which broadcast.
-pub fn watch_with(world: &mut World, ledger: &Ledger) {
-    world.check(NoResurrection::default());
-    world.check(Alternation::default());
-    world.check(Order::default());
-    world.check(Keys::default());
-    world.check(Relays::default());
-    world.check(Partitions::default());
-    world.check(Commands::default());
-    world.check(Local::default());
-    world.check(SendQueues::default());
-    world.check(Dialing::default());
-    world.check(Pings::default());
-    world.check(broadcast::Watch::new(ledger.clone()));
-}

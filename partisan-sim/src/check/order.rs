@@ -14,7 +14,7 @@ use crate::world::{Step, World};
 /// was sent, if the receiver has that channel. This checks the messages of the
 /// [workload](crate::run::workload), which carry a [`Stamp`].
 #[derive(Debug, Default)]
-pub struct Order {
+pub(crate) struct Order {
     /// The highest sequence number delivered so far, by stream and receiver.
     last: OrderedMap<(Stream, usize), u64>,
     /// The sequence numbers of all delivered messages.

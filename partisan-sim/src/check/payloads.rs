@@ -10,7 +10,7 @@ use crate::world::World;
 /// The payload of a workload message, with the metadata that checkers need to verify its delivery.
 #[doc(alias = "message payload")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub(crate) struct Stamp {
     /// The number of the sender.
     pub from: u32,
     /// The number of the receiver.
@@ -55,7 +55,7 @@ impl Stamp {
 
     /// Like [`Stamp::read`], but for long messages too.
     #[must_use]
-    pub fn read_any(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn read_any(bytes: &[u8]) -> Option<Self> {
         match bytes.strip_prefix(LONG) {
             Some(rest) => Self::read(rest.get(..STAMP_LEN)?),
             None => Self::read(bytes),
@@ -64,7 +64,7 @@ impl Stamp {
 
     /// Encodes the stamp with a checksum.
     #[must_use]
-    pub fn write(&self) -> Bytes {
+    pub(crate) fn write(&self) -> Bytes {
         let mut out = Vec::with_capacity(STAMP_LEN);
         out.put_u32(MAGIC);
         out.put_u32(self.from);
@@ -81,7 +81,7 @@ impl Stamp {
 
     /// Decodes a stamp; `None` if the bytes are not a valid stamp.
     #[must_use]
-    pub fn read(mut bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn read(mut bytes: &[u8]) -> Option<Self> {
         // The checksum fills the last 8 bytes, and covers all bytes before them.
         let sum = checksum(bytes.get(..STAMP_LEN - 8)?);
         if bytes.len() != STAMP_LEN || bytes.get_u32() != MAGIC {
@@ -102,7 +102,7 @@ impl Stamp {
     /// Whether the bytes look like a stamp but are corrupted.
     #[doc(alias = "is_corrupted")]
     #[must_use]
-    pub fn is_spoilt(bytes: &[u8]) -> bool {
+    pub(crate) fn is_spoilt(bytes: &[u8]) -> bool {
         let looks_like_stamp = bytes.len() == STAMP_LEN || bytes.starts_with(&MAGIC.to_be_bytes());
         looks_like_stamp && !is_library_message(bytes) && Self::read(bytes).is_none()
     }

@@ -17,7 +17,7 @@ const SPARE_PINGS: usize = 5;
 /// The checker counts pings instead of seconds, because a paused node cannot detect a failure. The
 /// check at the end of a run is no substitute: by then TCP has timed out every dead connection.
 #[derive(Debug, Default)]
-pub struct Pings {
+pub(crate) struct Pings {
     /// The pings counted since the node last received anything from the peer, by node and peer.
     unanswered: OrderedMap<(usize, usize), Vec<(ConnectionId, Instant)>>,
 }

@@ -18,7 +18,7 @@ use crate::world::{Happened, Step, World};
 /// each peer at most once and never back, and hop count plus TTL stays constant. The sender is
 /// notified of a failure at most once, and only if the message is never delivered.
 #[derive(Debug, Default)]
-pub struct Relays {
+pub(crate) struct Relays {
     /// The delivered relayed messages: receiver, its start count, and sequence number.
     delivered: OrderedSet<(usize, u32, u64)>,
     /// The sequence numbers of the relayed messages that were delivered anywhere.

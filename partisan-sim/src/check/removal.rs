@@ -11,7 +11,7 @@ use crate::world::{Step, World};
 /// An incarnation that left or was removed never becomes a member again while its tombstone lasts.
 /// This is checked separately for each observing node, until that node restarts or rejoins.
 #[derive(Debug, Default)]
-pub struct NoResurrection {
+pub(crate) struct NoResurrection {
     /// For each observer and member: the newest incarnation that was a member.
     known: OrderedMap<(usize, NodeId), Incarnation>,
     gone: OrderedMap<(usize, NodeId), Tombstone>,

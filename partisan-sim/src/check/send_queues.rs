@@ -13,7 +13,7 @@ const MESSAGE_OVERHEAD: u64 = 256;
 
 /// A node sends no application messages on a connection whose send queue is full.
 #[derive(Debug, Default)]
-pub struct SendQueues {
+pub(crate) struct SendQueues {
     /// The connections with a full send queue, by node.
     congested: OrderedSet<(usize, ConnectionId)>,
 }

@@ -16,7 +16,7 @@
 //! assert_eq!(overlay.components(), [1_000]);
 //! ```
 
-pub mod broadcast;
+pub(crate) mod broadcast;
 mod distance;
 mod overlay;
 mod series;
@@ -25,6 +25,6 @@ mod trail;
 
 pub use distance::{Distances, EXACT, Flood, SAMPLED};
 pub use overlay::Overlay;
-pub use series::{Recorder, Sample, Snapshot};
+pub(crate) use series::{Recorder, Sample, Snapshot};
 pub use shape::{Histogram, Shape};
-pub use trail::{Stop, Trail};
+pub(crate) use trail::{Stop, Trail};

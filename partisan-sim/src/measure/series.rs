@@ -11,7 +11,7 @@ const MAX_LINKS: usize = 400_000;
 
 /// The metrics of a world at one instant that are cheap to compute.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// The time in seconds.
     pub at: f64,
     /// The number of live nodes.
@@ -35,7 +35,7 @@ pub struct Sample {
 
 /// An overlay at one time.
 #[derive(Clone, Debug)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     /// The time in seconds.
     pub at: f64,
     /// The overlay.
@@ -44,7 +44,7 @@ pub struct Snapshot {
 
 /// Samples a running world at regular intervals, and optionally keeps snapshots of its overlay.
 #[derive(Clone, Debug)]
-pub struct Recorder {
+pub(crate) struct Recorder {
     every: Duration,
     keep: bool,
     frames: u64,
@@ -61,7 +61,7 @@ impl Recorder {
     /// Creates a recorder that takes a sample after each interval `every`, and keeps the overlays
     /// if `keep` is set.
     #[must_use]
-    pub const fn new(every: Duration, keep: bool) -> Self {
+    pub(crate) const fn new(every: Duration, keep: bool) -> Self {
         Self {
             every,
             keep,
@@ -75,7 +75,12 @@ impl Recorder {
 
     /// Advances the time to `until`, takes samples, and calls `progress` with the time after each.
     /// Stops at the first violation.
-    pub fn run(&mut self, world: &mut World, until: Instant, progress: &mut dyn FnMut(Instant)) {
+    pub(crate) fn run(
+        &mut self,
+        world: &mut World,
+        until: Instant,
+        progress: &mut dyn FnMut(Instant),
+    ) {
         if self.samples.is_empty() {
             self.take(world);
         }
@@ -88,7 +93,7 @@ impl Recorder {
     }
 
     /// Takes a sample now.
-    pub fn take(&mut self, world: &World) {
+    pub(crate) fn take(&mut self, world: &World) {
         let overlay = Overlay::of(world);
         let at = world.now().as_secs_f64();
         let mut sample = Sample::of(world, &overlay);
@@ -125,7 +130,7 @@ impl Recorder {
 impl Sample {
     /// Measures a world and its overlay. The recorder adds the number of frames.
     #[must_use]
-    pub fn of(world: &World, overlay: &Overlay) -> Self {
+    pub(crate) fn of(world: &World, overlay: &Overlay) -> Self {
         let components = overlay.components();
         let degrees = overlay.degrees();
         Self {

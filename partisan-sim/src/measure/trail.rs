@@ -12,7 +12,7 @@ use crate::world::{Checker, Happened, Step, Violation, World};
 /// One delivery of a broadcast.
 #[doc(alias = "delivery")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stop {
+pub(crate) struct Stop {
     /// The node that received the message.
     pub node: usize,
     /// The node that sent it; `None` at the origin.
@@ -27,12 +27,12 @@ pub struct Stop {
 /// state: one is added to the world, and the other is queried.
 #[doc(alias = "broadcast paths")]
 #[derive(Clone, Debug, Default)]
-pub struct Trail(Rc<RefCell<BTreeMap<MessageId, Vec<Stop>>>>);
+pub(crate) struct Trail(Rc<RefCell<BTreeMap<MessageId, Vec<Stop>>>>);
 
 impl Trail {
     /// Returns the deliveries of each message, by time, and clears the record.
     #[must_use]
-    pub fn take(&self) -> BTreeMap<MessageId, Vec<Stop>> {
+    pub(crate) fn take(&self) -> BTreeMap<MessageId, Vec<Stop>> {
         self.0.take()
     }
 }

@@ -1,10 +1,12 @@
 //! Node addresses: hosts that nodes have swapped, and a DNS name that resolves to any live node.
 
+use std::net::Ipv4Addr;
+
 use partisan_proto::types::Host;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Address, Duration};
 
-use super::{FIRST_PORT, Network, address};
+use super::{FIRST_PORT, Network};
 use crate::draw::{Label, draw, scale};
 
 /// A host name that resolves to any live node that advertises an address, like the service name of
@@ -13,8 +15,16 @@ pub const CLUSTER_NAME: &str = "cluster.sim";
 
 /// The address of [`CLUSTER_NAME`].
 #[must_use]
-pub fn cluster_address() -> Address {
+pub(crate) fn cluster_address() -> Address {
     Address { host: Host::Name(CLUSTER_NAME.into()), port: FIRST_PORT }
+}
+
+/// The address of a node that never moved.
+#[must_use]
+pub fn address(node: usize) -> Address {
+    let number = (node as u32).to_be_bytes();
+    let ip = Ipv4Addr::new(10, number[1], number[2], number[3]);
+    Address { host: Host::Ip(ip.into()), port: FIRST_PORT }
 }
 
 /// Which node has which host. Node `n` has host `n` unless these maps say otherwise.
@@ -51,7 +61,7 @@ impl HostMap {
 impl Network {
     /// Exchanges the addresses of two nodes. Both must be dead, because a machine keeps its address
     /// while it runs.
-    pub fn swap_addresses(&mut self, a: usize, b: usize) {
+    pub(crate) fn swap_addresses(&mut self, a: usize, b: usize) {
         self.hosts.swap(a as u32, b as u32);
         (self.nodes[a].port, self.nodes[b].port) = (self.nodes[b].port, self.nodes[a].port);
     }

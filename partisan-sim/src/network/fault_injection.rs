@@ -41,7 +41,13 @@ pub enum Cut {
 
 impl Network {
     /// Crashes a node, without closing its connections gracefully.
-    pub fn stop(&mut self, now: Instant, node: usize, death: Death, queue: &mut Queue<Happening>) {
+    pub(crate) fn stop(
+        &mut self,
+        now: Instant,
+        node: usize,
+        death: Death,
+        queue: &mut Queue<Happening>,
+    ) {
         self.nodes[node].alive = false;
         let links: Vec<_> = self.nodes[node].links.iter().collect();
         for (slot, side) in links {
@@ -68,7 +74,7 @@ impl Network {
     }
 
     /// Cuts every open connection between two nodes.
-    pub fn cut(
+    pub(crate) fn cut(
         &mut self,
         now: Instant,
         a: usize,
@@ -82,7 +88,7 @@ impl Network {
     }
 
     /// Cuts one of the open connections between two nodes, which `pick` selects.
-    pub fn cut_one(
+    pub(crate) fn cut_one(
         &mut self,
         now: Instant,
         (a, b): (usize, usize),
@@ -137,25 +143,26 @@ impl Network {
     }
 
     /// Blocks all traffic from one node to the other until [`Network::heal`].
+    #[doc(hidden)]
     pub fn block(&mut self, from: usize, to: usize) {
         self.faults.block(from as u32, to as u32);
     }
 
     /// Heals all partitions and blocks, and releases the frames that they held back.
-    pub fn heal(&mut self, now: Instant, queue: &mut Queue<Happening>) {
+    pub(crate) fn heal(&mut self, now: Instant, queue: &mut Queue<Happening>) {
         self.faults.heal();
         self.release_all(now, queue);
     }
 
     /// Heals every fault except pauses.
-    pub fn clear(&mut self, now: Instant, queue: &mut Queue<Happening>) {
+    pub(crate) fn clear(&mut self, now: Instant, queue: &mut Queue<Happening>) {
         self.faults.clear();
         self.release_all(now, queue);
     }
 
     /// Stalls the open connections from one node to another, or clears the stall.
     #[doc(alias = "stall")]
-    pub fn clog(
+    pub(crate) fn clog(
         &mut self,
         now: Instant,
         from: usize,
@@ -190,7 +197,13 @@ impl Network {
     }
 
     /// Stops the node from reading its connections, or lets it read again.
-    pub fn pause(&mut self, now: Instant, node: usize, on: bool, queue: &mut Queue<Happening>) {
+    pub(crate) fn pause(
+        &mut self,
+        now: Instant,
+        node: usize,
+        on: bool,
+        queue: &mut Queue<Happening>,
+    ) {
         self.faults.pause(node as u32, on);
         self.release_all(now, queue);
     }

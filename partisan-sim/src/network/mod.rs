@@ -6,7 +6,7 @@
 //! after a delay, or never.
 
 mod active_faults;
-mod addresses;
+pub(crate) mod addresses;
 mod connection_index;
 mod fault_injection;
 pub mod latency;
@@ -14,11 +14,12 @@ mod link;
 pub mod rules;
 mod transit;
 
-pub use addresses::{Bandwidth, CLUSTER_NAME, cluster_address};
+pub use addresses::{Bandwidth, CLUSTER_NAME};
+pub(crate) use addresses::{address, cluster_address};
 pub use fault_injection::{Cut, Death};
 pub use link::{LinkRef, Parcel, Side, Signal};
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use partisan_proto::types::{CloseReason, ConnectionId, Host, OpenError};
@@ -37,7 +38,7 @@ use crate::world::growth::push;
 use crate::world::queue::Queue;
 
 /// The port of a node that never moved to another address.
-pub const FIRST_PORT: u16 = 9000;
+pub(crate) const FIRST_PORT: u16 = 9000;
 /// The node number at the listening end of a connection that no node has accepted.
 const NO_NODE: u32 = u32::MAX;
 
@@ -118,7 +119,7 @@ pub struct Network {
 impl Network {
     /// A network without nodes.
     #[must_use]
-    pub fn new(seed: u64, options: NetworkOptions) -> Self {
+    pub(crate) fn new(seed: u64, options: NetworkOptions) -> Self {
         Self {
             seed,
             options,
@@ -145,7 +146,7 @@ impl Network {
 
     /// Adds a node that is not started yet. Returns its number.
     #[doc(alias = "add node")]
-    pub fn add_station(&mut self) -> usize {
+    pub(crate) fn add_station(&mut self) -> usize {
         let node_state = NodeState {
             alive: false,
             starts: 0,
@@ -157,7 +158,7 @@ impl Network {
     }
 
     /// Makes the node listen, on a new port if `new_port` is set.
-    pub fn start(&mut self, node: usize, new_port: bool) {
+    pub(crate) fn start(&mut self, node: usize, new_port: bool) {
         let node_state = &mut self.nodes[node];
         node_state.alive = true;
         node_state.starts += 1;
@@ -205,7 +206,7 @@ impl Network {
     }
 
     /// Starts a dial from `node`, which tries the addresses in order.
-    pub fn dial(
+    pub(crate) fn dial(
         &mut self,
         now: Instant,
         node: usize,
@@ -263,7 +264,7 @@ impl Network {
 
     /// Whether the connection is open at this node, so that it may send.
     #[must_use]
-    pub fn is_open(&self, node: usize, id: ConnectionId) -> bool {
+    pub(crate) fn is_open(&self, node: usize, id: ConnectionId) -> bool {
         self.find(node, id).is_some_and(|(link, side)| {
             self.links[link.slot as usize].end(side).state == EndState::Open
         })
@@ -418,7 +419,7 @@ impl Network {
     /// The number of the node that will most likely handle this signal; `u32::MAX` if there is
     /// none.
     #[must_use]
-    pub fn concerned(&self, signal: &Signal) -> u32 {
+    pub(crate) fn concerned(&self, signal: &Signal) -> u32 {
         let (link, side) = match signal {
             Signal::Arrive { link, from, .. }
             | Signal::Part { link, from, .. }
@@ -439,7 +440,7 @@ impl Network {
     }
 
     /// Handles a signal that is due. Returns the event that results from it and its node, if any.
-    pub fn signal(
+    pub(crate) fn signal(
         &mut self,
         now: Instant,
         signal: Signal,
@@ -478,17 +479,9 @@ impl Network {
     }
 }
 
-/// The address of a node that never moved.
-#[must_use]
-pub fn address(node: usize) -> Address {
-    let number = (node as u32).to_be_bytes();
-    let ip = Ipv4Addr::new(10, number[1], number[2], number[3]);
-    Address { host: Host::Ip(ip.into()), port: FIRST_PORT }
-}
-
 /// The approximate length of a frame that is not encoded.
 #[must_use]
-pub fn estimated_size(frame: &Frame) -> u32 {
+pub(crate) fn estimated_size(frame: &Frame) -> u32 {
     match frame {
         Frame::App { .. }
         | Frame::Relayed { .. }

@@ -50,7 +50,7 @@ impl Rules {
     }
 
     /// Decides what happens to this frame.
-    pub fn judge(&mut self, frame: &InFlight<'_>) -> Verdict {
+    pub(crate) fn judge(&mut self, frame: &InFlight<'_>) -> Verdict {
         // Like an interposer, a rule sees only the payload, and a rewrite drops the fingerprint.
         let plain = self.0.first().and_then(|_| frame.frame.without_fingerprint());
         let frame = &InFlight { frame: plain.as_ref().unwrap_or(frame.frame), ..*frame };

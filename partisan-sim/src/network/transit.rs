@@ -20,7 +20,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Network {
     /// Sends a frame of `size` bytes. Returns `false` if the connection is not open at `node`.
-    pub fn send(
+    pub(crate) fn send(
         &mut self,
         now: Instant,
         node: usize,
@@ -341,7 +341,7 @@ impl Network {
     }
 
     /// Closes a node's end, gracefully if `flush` is set. Returns `false` for an unknown `id`.
-    pub fn close(
+    pub(crate) fn close(
         &mut self,
         now: Instant,
         node: usize,

@@ -3,7 +3,8 @@
 use partisan_proto::config::{
     HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StrategyConfig, XBotConfig,
 };
-use partisan_proto::wire::{ControlMessage, HyParViewMessage};
+use partisan_proto::internals::wire::HyParViewMessage;
+use partisan_proto::wire::ControlMessage;
 use partisan_proto::{Config, Duration};
 
 use crate::network::latency::Latency;

@@ -163,7 +163,7 @@ impl Findings {
     }
 
     /// Adds a chart, unless there is one with the same title.
-    pub fn chart(&mut self, note: &str, chart: &Chart<'_>) {
+    pub(crate) fn chart(&mut self, note: &str, chart: &Chart<'_>) {
         self.figure(note, chart.picture());
     }
 

@@ -10,7 +10,6 @@
 
 pub mod baseline;
 pub mod churn;
-#[doc(hidden)]
 pub mod compare;
 pub mod config;
 pub mod costs;

@@ -18,7 +18,7 @@ const MAX_POINTS: usize = 600;
 
 /// One curve.
 #[derive(Clone, Debug)]
-pub struct Curve {
+pub(crate) struct Curve {
     /// The label of the curve.
     pub name: String,
     /// The points, ordered by their first coordinate.
@@ -27,7 +27,7 @@ pub struct Curve {
 
 /// The content of a chart.
 #[derive(Clone, Debug)]
-pub struct Chart<'a> {
+pub(crate) struct Chart<'a> {
     /// A short description.
     pub title: &'a str,
     /// The label of the horizontal axis.
@@ -60,7 +60,7 @@ impl Frame {
 impl Chart<'_> {
     /// Draws the chart.
     #[must_use]
-    pub fn picture(&self) -> Picture {
+    pub(crate) fn picture(&self) -> Picture {
         let mut picture = Picture::new(self.title, WIDTH, HEIGHT);
 
         let points = || self.curves.iter().flat_map(|curve| &curve.points);

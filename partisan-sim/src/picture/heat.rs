@@ -11,7 +11,7 @@ const CELLS: usize = 48;
 /// added. In a random overlay the map is uniform. A bright diagonal or corner shows that the order
 /// of joining still has an effect.
 #[must_use]
-pub fn heat_map(overlay: &Overlay) -> Picture {
+pub(crate) fn heat_map(overlay: &Overlay) -> Picture {
     let title = format!("The links of {} nodes, by block", number(overlay.len() as f64));
     let mut picture = Picture::new(title, WIDTH, WIDTH);
 

@@ -13,7 +13,7 @@ const MAX_BAR_WIDTH: f64 = 90.0;
 
 /// The content of a bar chart.
 #[derive(Clone, Debug)]
-pub struct Bars<'a> {
+pub(crate) struct Bars<'a> {
     /// A short description.
     pub title: &'a str,
     /// The label of the horizontal axis.
@@ -29,7 +29,7 @@ pub struct Bars<'a> {
 impl Bars<'_> {
     /// Draws the chart.
     #[must_use]
-    pub fn picture(&self) -> Picture {
+    pub(crate) fn picture(&self) -> Picture {
         let mut picture = Picture::new(self.title, WIDTH, HEIGHT);
 
         let counts = &self.histogram.counts;

@@ -17,7 +17,7 @@ const COMPONENT_GRAVITY: f64 = 1.0;
 
 /// The position of every node of a world, dead ones included, by node number.
 #[derive(Clone, Debug)]
-pub struct Layout {
+pub(crate) struct Layout {
     points: Vec<(f64, f64)>,
     /// Whether the coordinates are from 0 to 1 already and must not be scaled.
     fits: bool,
@@ -26,7 +26,7 @@ pub struct Layout {
 impl Layout {
     /// Random positions, determined by the seed.
     #[must_use]
-    pub fn scattered(seed: u64, nodes: usize) -> Self {
+    pub(crate) fn scattered(seed: u64, nodes: usize) -> Self {
         let mut stream = Stream::new(seed, Label::Place, u64::MAX);
         let mut coordinate = || (stream.next_u64() >> 11) as f64 / (1_u64 << 52) as f64 - 1.0;
         let points = (0..nodes).map(|_| (coordinate(), coordinate())).collect();
@@ -35,14 +35,14 @@ impl Layout {
 
     /// Fixed positions, each coordinate from 0 to 1.
     #[must_use]
-    pub const fn fixed(points: Vec<(f64, f64)>) -> Self {
+    pub(crate) const fn fixed(points: Vec<(f64, f64)>) -> Self {
         Self { points, fits: true }
     }
 
     /// Computes the layout of an overlay in a world of `nodes` nodes, starting with random
     /// positions.
-    #[must_use]
-    pub fn of(overlay: &Overlay, nodes: usize, seed: u64) -> Self {
+    #[cfg(test)]
+    pub(crate) fn of(overlay: &Overlay, nodes: usize, seed: u64) -> Self {
         let mut layout = Self::scattered(seed, nodes);
         layout.settle(overlay, 150, 0.3);
         layout
@@ -50,7 +50,7 @@ impl Layout {
 
     /// Improves the positions in `rounds` rounds. `heat` is the maximum distance that a node moves
     /// in the first round. It decreases from round to round.
-    pub fn settle(&mut self, overlay: &Overlay, rounds: usize, heat: f64) {
+    pub(crate) fn settle(&mut self, overlay: &Overlay, rounds: usize, heat: f64) {
         if overlay.is_empty() {
             return;
         }
@@ -98,7 +98,7 @@ impl Layout {
     /// The positions of all nodes, each coordinate from 0 to 1. They are scaled so that the nodes
     /// of the overlay fill the square.
     #[must_use]
-    pub fn fitted(&self, overlay: &Overlay) -> Vec<(f64, f64)> {
+    pub(crate) fn fitted(&self, overlay: &Overlay) -> Vec<(f64, f64)> {
         if self.fits {
             return self.points.clone();
         }

@@ -9,6 +9,7 @@ mod curves;
 mod heat;
 mod histogram;
 mod layout;
+pub(crate) mod numbers;
 mod overlay;
 pub(crate) mod page;
 pub mod report;
@@ -17,14 +18,14 @@ pub(crate) mod sequence;
 mod space_time;
 mod tree;
 
-pub use curves::{Chart, Curve};
-pub use heat::heat_map;
-pub use histogram::Bars;
-pub use layout::Layout;
-pub use overlay::{Coloring, MAX_NODES, overlay};
-pub(crate) use space_time::name as frame_name;
-pub use space_time::{Message, Seen, SpaceTime};
-pub use tree::{Edge, Tree};
+pub(crate) use curves::{Chart, Curve};
+pub(crate) use heat::heat_map;
+pub(crate) use histogram::Bars;
+pub(crate) use layout::Layout;
+pub(crate) use numbers::number;
+pub(crate) use overlay::{Coloring, MAX_NODES, overlay};
+pub(crate) use space_time::{Message, Seen, SpaceTime, name as frame_name};
+pub(crate) use tree::Tree;
 
 use svg::Document;
 use svg::node::Node as _;
@@ -120,32 +121,6 @@ fn tooltip(text: impl Into<String>) -> Title {
 /// Rounds a coordinate to one decimal, which keeps the files small.
 fn rounded(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
-}
-
-/// Formats a number for readers: without decimals if it is whole, otherwise with as many as are
-/// useful.
-#[must_use]
-pub fn number(value: f64) -> String {
-    let size = value.abs();
-    let digits = match size {
-        size if (size - size.round()).abs() < 1e-9 => 0,
-        size if size >= 100.0 => 0,
-        size if size >= 10.0 => 1,
-        size if size >= 1.0 => 2,
-        size if size >= 0.01 => 3,
-        _ => 5,
-    };
-    let text = format!("{size:.digits$}");
-    let (whole, rest) = text.split_at(text.find('.').unwrap_or(text.len()));
-    let mut out = String::from(if value < 0.0 { "-" } else { "" });
-    for (index, digit) in whole.chars().enumerate() {
-        // Separate thousands only in numbers with more than four digits.
-        if index > 0 && (whole.len() - index).is_multiple_of(3) && whole.len() > 4 {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out + rest
 }
 
 /// Formats a number for an axis, where there is little space.

@@ -8,11 +8,11 @@ use crate::measure::Overlay;
 
 /// The maximum number of nodes that are drawn individually. Larger overlays are shown as a heat
 /// map.
-pub const MAX_NODES: usize = 2_000;
+pub(crate) const MAX_NODES: usize = 2_000;
 
 /// The meaning of the color of a node.
 #[derive(Clone, Debug)]
-pub enum Coloring {
+pub(crate) enum Coloring {
     /// The number of neighbors compared with the wanted number: red for none, blue for all.
     Degree(usize),
     /// The region of each node, by node number.
@@ -38,7 +38,7 @@ pub(super) fn level(degree: usize, wanted: usize) -> usize {
 
 /// Draws an overlay of up to [`MAX_NODES`] nodes. Links in only one direction are red.
 #[must_use]
-pub fn overlay(overlay: &Overlay, layout: &Layout, coloring: &Coloring) -> Picture {
+pub(crate) fn overlay(overlay: &Overlay, layout: &Layout, coloring: &Coloring) -> Picture {
     let mut picture = Picture::new(format!("The overlay of {} nodes", overlay.len()), WIDTH, WIDTH);
     let radius = (60.0 / (overlay.len() as f64).sqrt()).clamp(2.0, 7.0);
     let points: Vec<_> = layout

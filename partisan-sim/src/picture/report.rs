@@ -562,7 +562,8 @@ fn wanted(recorder: &Recorder) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Death, Sparse};
+    use crate::Death;
+    use crate::run::sparse::Sparse;
 
     fn recorded() -> Recording {
         let scenario = Scenario { seed: 3, nodes: 12, ..Scenario::default() };

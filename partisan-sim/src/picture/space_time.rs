@@ -26,7 +26,7 @@ const STUB: f64 = 6.0;
 
 /// One message.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Message {
+pub(crate) struct Message {
     /// The sender.
     pub from: usize,
     /// The time of sending.
@@ -39,7 +39,7 @@ pub struct Message {
 
 /// The messages and events that a [`SpaceTime`] recorded.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// The messages, by the time of sending.
     pub messages: Vec<Message>,
     /// Starts (`false`) and crashes (`true`) of nodes.
@@ -48,7 +48,7 @@ pub struct Seen {
 
 /// Records the first messages of a world. It is a checker that reports no violations.
 #[derive(Debug)]
-pub struct SpaceTime {
+pub(crate) struct SpaceTime {
     max_messages: usize,
     seen: Rc<RefCell<Seen>>,
     /// The messages in flight, by sender and connection.
@@ -60,7 +60,7 @@ impl SpaceTime {
     /// Creates a recorder for the first `max_messages` messages. The second value is the record
     /// that it fills.
     #[must_use]
-    pub fn new(max_messages: usize) -> (Self, Rc<RefCell<Seen>>) {
+    pub(crate) fn new(max_messages: usize) -> (Self, Rc<RefCell<Seen>>) {
         let seen = Rc::new(RefCell::new(Seen::default()));
         let in_flight = OrderedMap::new();
         let now = Instant::ZERO;
@@ -163,13 +163,13 @@ fn color(name: &str) -> usize {
 impl Seen {
     /// Draws the record for the first `nodes` nodes.
     #[must_use]
-    pub fn picture(&self, nodes: usize) -> Picture {
+    pub(crate) fn picture(&self, nodes: usize) -> Picture {
         self.picture_of(&numbered(nodes))
     }
 
     /// Draws the record for nodes with these names.
     #[must_use]
-    pub fn picture_of(&self, names: &[String]) -> Picture {
+    pub(crate) fn picture_of(&self, names: &[String]) -> Picture {
         self.draw(names, "milliseconds; pauses are shortened")
     }
 

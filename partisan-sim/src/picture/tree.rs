@@ -13,7 +13,7 @@ use crate::measure::{Flood, Overlay, Stop};
 
 /// The role of a link in a broadcast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Edge {
+pub(crate) enum Edge {
     /// The link carries payloads.
     Eager,
     /// The link carries only announcements, or copies that arrive too late.
@@ -22,7 +22,7 @@ pub enum Edge {
 
 /// The path of a broadcast. Its vectors are indexed by a node's position in the [`Overlay`].
 #[derive(Clone, Debug)]
-pub struct Tree {
+pub(crate) struct Tree {
     /// The node from which each node received the message. `None` for the source and for nodes that
     /// the message did not reach.
     pub parents: Vec<Option<u32>>,
@@ -46,7 +46,7 @@ impl Tree {
     /// Creates the tree of a message from its deliveries. If a node got the message from a node
     /// that is no longer in the overlay, a new branch starts there.
     #[must_use]
-    pub fn of(stops: &[Stop], overlay: &Overlay) -> Self {
+    pub(crate) fn of(stops: &[Stop], overlay: &Overlay) -> Self {
         let nobody = vec![None; overlay.len()];
         let mut tree =
             Self { parents: nobody.clone(), hops: nobody, spans: vec![None; overlay.len()] };
@@ -69,7 +69,7 @@ impl Tree {
     /// How many nodes got the message, the maximum number of hops, and the longest time if it is
     /// known.
     #[must_use]
-    pub fn extent(&self) -> (usize, u32, Option<Duration>) {
+    pub(crate) fn extent(&self) -> (usize, u32, Option<Duration>) {
         let hops = self.hops.iter().flatten();
         let last = self.spans.iter().flatten().max().copied();
         (hops.clone().count(), hops.max().copied().unwrap_or(0), last)
@@ -78,7 +78,7 @@ impl Tree {
     /// Draws the tree over the overlay. Links of the tree are solid, with one color for each
     /// branch. All others are dotted.
     #[must_use]
-    pub fn picture(&self, overlay: &Overlay) -> Picture {
+    pub(crate) fn picture(&self, overlay: &Overlay) -> Picture {
         let mut picture = Picture::new("A broadcast, hop by hop", WIDTH, WIDTH);
         let (_, deepest, _) = self.extent();
         let angles = self.angles();
@@ -192,7 +192,7 @@ impl Tree {
 
     /// Whether a link is part of the tree, in either direction.
     #[must_use]
-    pub fn edge(&self, from: usize, to: usize) -> Edge {
+    pub(crate) fn edge(&self, from: usize, to: usize) -> Edge {
         let of_tree =
             self.parents[to] == Some(from as u32) || self.parents[from] == Some(to as u32);
         if of_tree { Edge::Eager } else { Edge::Lazy }

@@ -33,17 +33,15 @@ mod processes;
 mod settings;
 mod settle;
 pub mod shrink;
-pub mod sparse;
+pub(crate) mod sparse;
 mod specs;
 pub mod story;
-mod sweep;
+pub(crate) mod sweep;
 pub mod workload;
 
 pub use custom::{CheckOverlay, CreateManager, CustomOverlay};
 pub use settings::{SettingsError, SettingsFile};
-#[doc(hidden)]
-pub use sweep::quoted;
-pub use sweep::{Swept, sweep, sweep_quietly};
+pub use sweep::{Swept, sweep};
 #[cfg(feature = "services")]
 pub(crate) use sweep::{number_in, selected};
 

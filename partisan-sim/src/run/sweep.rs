@@ -114,7 +114,6 @@ pub(super) fn command(seed: u64) -> String {
 }
 
 /// Quotes a word for a shell, unless it needs no quotes.
-#[doc(hidden)]
 #[must_use]
 pub fn quoted(word: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-:,".contains(letter);

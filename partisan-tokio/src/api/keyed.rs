@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use partisan_proto::driver::services::{CallLanes, Locations, SharedLocations};
+use partisan_proto::internals::types::NotWritten;
 use partisan_proto::processes::behaviour::{Engine, Messages, Protocol, ServerRef};
 use partisan_proto::processes::client::{self, ServiceError};
 use partisan_proto::processes::keyed::{
     CreateServer, KEYED_PREFIX, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, MAX_KEY,
 };
-use partisan_proto::types::{CallError, Failure, NotWritten, ProcessId};
+use partisan_proto::types::{CallError, Failure, ProcessId};
 use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 

@@ -23,13 +23,14 @@ use partisan_proto::connections::PeerInfo;
 use partisan_proto::driver::mailbox::INBOX_GRACE;
 use partisan_proto::driver::queues::{Burst, Pace, TimedUsage};
 use partisan_proto::interface::{ExchangeInfo, QuestionId, Response, TlsBinding};
+use partisan_proto::internals::wire::{BroadcastRun, ReliableRun};
 use partisan_proto::membership::{JoinInfo, Views};
 use partisan_proto::messaging::broadcast::BroadcastTree;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{
     CloseReason, ConfigError, ConnectionId, HandlerId, Instance, OpenError, Ticket,
 };
-use partisan_proto::wire::{BroadcastMessage, BroadcastRun, Frame, ReliableRun};
+use partisan_proto::wire::{BroadcastMessage, Frame};
 use partisan_proto::{
     Action, Address, Answer, Broadcast, Command, CommandError, Event, Instant, NodeId, Outbox,
 };

@@ -10,8 +10,9 @@ use std::sync::atomic::Ordering;
 use partisan_proto::driver::fast_path::{LanePicker, SendPath};
 use partisan_proto::driver::queues::Share;
 use partisan_proto::interface::{Lane, Server};
+use partisan_proto::internals::wire::FRAME_PREFIX;
 use partisan_proto::types::{CallError, Encoded, Failure, HandlerId};
-use partisan_proto::wire::{AppHeader, Destination, FRAME_PREFIX};
+use partisan_proto::wire::{AppHeader, Destination};
 use partisan_proto::{ChannelId, CommandError, Instant, NodeId};
 use tokio::sync::OwnedMutexGuard;
 

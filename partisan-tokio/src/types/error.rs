@@ -4,7 +4,8 @@ use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use partisan_proto::types::{ConfigError, Host, NameError, NotWritten, SpecError};
+use partisan_proto::internals::types::NotWritten;
+use partisan_proto::types::{ConfigError, Host, NameError, SpecError};
 use partisan_proto::{Address, CommandError};
 use thiserror::Error;
 

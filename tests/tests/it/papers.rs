@@ -3,12 +3,14 @@
 
 use partisan_proto::Config;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_sim::showcase::paper::churn::churn;
-use partisan_sim::showcase::paper::hyparview::{self, Subject};
-use partisan_sim::showcase::paper::plumtree::{self, Single};
-use partisan_sim::showcase::paper::storm::{Storm, storm};
-use partisan_sim::showcase::paper::xbot::{self, Subjects};
-use partisan_sim::showcase::paper::{Findings, Row, baseline, config, mesh, scamp};
+use partisan_sim::internals::paper::churn::churn;
+use partisan_sim::internals::paper::hyparview::Subject;
+use partisan_sim::internals::paper::plumtree::Single;
+use partisan_sim::internals::paper::storm::{Storm, storm};
+use partisan_sim::internals::paper::xbot::Subjects;
+use partisan_sim::internals::paper::{
+    Findings, Row, baseline, config, hyparview, mesh, plumtree, scamp, xbot,
+};
 use partisan_sim::tier;
 
 const SEED: u64 = 1;

@@ -9,7 +9,8 @@ use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Pending, Protocol, ServerProcess, ServerRef,
 };
 use partisan_proto::{Config, Duration, NodeId, ProcessName};
-use partisan_sim::draw::{Label, draw};
+use partisan_sim::draw::Label;
+use partisan_sim::internals::draw::draw;
 use partisan_sim::{Restart, World, tier};
 use serde::{Deserialize, Serialize};
 

@@ -10,11 +10,13 @@ use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StaticConfig,
     StrategyConfig, XBotConfig, duration_text,
 };
-use partisan_sim::draw::{Label, draw};
+use partisan_sim::draw::Label;
+use partisan_sim::internals::draw::draw;
+use partisan_sim::internals::paper::Paper;
+use partisan_sim::internals::run::quoted;
+use partisan_sim::run::SettingsFile;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::{Bootstrap, Load};
-use partisan_sim::run::{SettingsFile, quoted};
-use partisan_sim::showcase::paper::Paper;
 use partisan_sim::world::Filter;
 use partisan_sim::{Latency, Scenario, Story, Wire};
 

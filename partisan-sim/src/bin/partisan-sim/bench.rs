@@ -1,8 +1,9 @@
 //! The benchmark of the protocol simulator. It prints the targets next to the results.
 
 use partisan_proto::Duration;
+use partisan_sim::internals::run::sparse::Sparse;
 use partisan_sim::run::workload::Load;
-use partisan_sim::{Report, Scenario, Sparse, Wire};
+use partisan_sim::{Report, Scenario, Wire};
 use serde_json::{Value, json};
 
 use crate::arguments::{Manager, Shape};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use clap::Args;
 use partisan_sim::Latency;
-use partisan_sim::picture::number;
-use partisan_sim::showcase::paper::Watcher;
-use partisan_sim::showcase::paper::compare::{
+use partisan_sim::internals::paper::Watcher;
+use partisan_sim::internals::paper::compare::{
     BROADCASTS, Column, Comparison, IDLE_TIME, MAX_MESH_NODES, PAYLOAD_LEN, SERVERS, SETTLE_TIME,
 };
+use partisan_sim::internals::picture::number;
 use serde_json::{Value, json};
 
 use crate::arguments::{draw_size, latency, sizes};

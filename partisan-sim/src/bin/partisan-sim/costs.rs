@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use partisan_proto::Config;
-use partisan_sim::showcase::paper::costs::{Cost, Costs};
+use partisan_sim::internals::paper::costs::{Cost, Costs};
 use serde_json::{Value, json};
 
 use crate::arguments::Manager;

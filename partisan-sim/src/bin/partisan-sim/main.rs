@@ -26,8 +26,9 @@ use clap::{CommandFactory, Parser};
 use indicatif::{ProgressBar, ProgressStyle};
 use partisan_proto::{Duration, Instant};
 use partisan_sim::check::Violation;
-use partisan_sim::run::{self, Swept, shrink};
-use partisan_sim::showcase::paper::Options;
+use partisan_sim::internals::paper::Options;
+use partisan_sim::internals::run;
+use partisan_sim::run::{Swept, shrink};
 use partisan_sim::{Report, Scenario, World};
 use serde_json::{Value, json};
 

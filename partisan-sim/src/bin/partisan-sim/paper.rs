@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use partisan_sim::showcase::paper::{Options, Paper, Row, Watcher};
+use partisan_sim::internals::paper::{Options, Paper, Row, Watcher};
 use serde_json::{Value, json};
 
 use crate::output::{errln, outln, print};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use partisan_proto::Instant;
-use partisan_sim::picture::number;
+use partisan_sim::internals::picture::number;
 use partisan_sim::picture::report::Recording;
 use serde_json::{Value, json};
 

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 /// The payload of the reliable messages that are deliberately identical.
 pub(crate) const EQUAL: &[u8] = b"the same as before";
 /// How many names the processes use. Each name can be registered on every node.
-pub const NAMES: u8 = 4;
+pub(crate) const NAMES: u8 = 4;
 /// The name of the function that every node runs.
-pub const FUNCTION: &str = "echo";
+pub(crate) const FUNCTION: &str = "echo";
 
 /// An operation of a workload process. `A` is how it refers to other processes: [`Aim`] in a
 /// schedule, and [`Reference`] in a message to a process.
@@ -153,7 +153,7 @@ pub enum Aim {
 /// # Panics
 /// Never: the name is valid.
 #[must_use]
-pub fn name(number: u8) -> ProcessName {
+pub(crate) fn name(number: u8) -> ProcessName {
     ProcessName::new(&format!("p{number}")).expect("the name is valid")
 }
 
@@ -285,6 +285,6 @@ impl Said {
 
 /// The expected reply to a request.
 #[must_use]
-pub fn answer_to(question: &[u8]) -> Bytes {
+pub(crate) fn answer_to(question: &[u8]) -> Bytes {
     [b"re: ", question].concat().into()
 }

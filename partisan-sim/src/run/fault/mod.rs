@@ -1,8 +1,9 @@
 //! Faults as plain values. The schedule is generated from the seed before the run starts.
 
-mod draw;
+pub(crate) mod draw;
 
-pub use draw::{FaultClass, draw_faults};
+pub use draw::FaultClass;
+pub(crate) use draw::draw_faults;
 
 use partisan_proto::wire::Destination;
 use partisan_proto::{Duration, Instant};

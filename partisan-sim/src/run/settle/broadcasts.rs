@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use partisan_proto::config::BroadcastConfig;
-use partisan_proto::wire::{ControlMessage, Frame, HyParViewMessage};
+use partisan_proto::internals::wire::HyParViewMessage;
+use partisan_proto::wire::{ControlMessage, Frame};
 use partisan_proto::{Duration, NodeId};
 
 use super::{LARGE, Scenario, wait_until};

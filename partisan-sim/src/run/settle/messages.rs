@@ -148,7 +148,8 @@ mod tests {
 
     use partisan_proto::Config;
     use partisan_proto::config::StaticConfig;
-    use partisan_proto::wire::{ControlMessage, Frame, PartitionMessage, RelayMessage};
+    use partisan_proto::internals::wire::{PartitionMessage, RelayMessage};
+    use partisan_proto::wire::{ControlMessage, Frame};
 
     use super::*;
     use crate::network::rules::Verdict;

@@ -1,7 +1,8 @@
 //! Generates random operations for the workload's processes.
 
-pub use crate::check::processes::said::{
-    Aim, Deed, Ending, FUNCTION, Manner, NAMES, Note, Parcel, Road, Said, answer_to, name,
+pub use crate::check::processes::said::{Aim, Deed, Ending, Manner, Road};
+pub(crate) use crate::check::processes::said::{
+    FUNCTION, NAMES, Note, Parcel, Said, answer_to, name,
 };
 
 use crate::draw::Stream;

@@ -2,16 +2,15 @@
 //! leaves and removals.
 
 pub mod deed;
-pub mod processes;
+pub(crate) mod processes;
 mod relays;
 mod sends;
 mod worker;
 
-pub use relays::draw_relays;
-pub use sends::Sends;
-pub use worker::Worker;
+pub(crate) use relays::draw_relays;
+pub(crate) use sends::Sends;
 
-pub use crate::check::payloads::{Notice, Stamp};
+pub(crate) use crate::check::payloads::{Notice, Stamp};
 
 use partisan_proto::{ChannelId, Command, Duration, Instant};
 
@@ -309,7 +308,7 @@ impl Load {
 /// Generates the workload, except the [`Sends`], for a run with `nodes` nodes and `channels`
 /// channels that lasts for `span`.
 #[must_use]
-pub fn draw_work(
+pub(crate) fn draw_work(
     seed: u64,
     nodes: usize,
     channels: u8,

@@ -13,7 +13,7 @@ const MAX_PARTITION_TTL: usize = 4;
 /// They make up [`Load::Relay`]. Other workloads get fewer relayed messages, and fewer still unless
 /// the views are `partial`.
 #[must_use]
-pub fn draw_relays(
+pub(crate) fn draw_relays(
     (seed, nodes, channels): (u64, usize, u8),
     span: Duration,
     load: Load,

@@ -15,7 +15,7 @@ const DRAWS_PER_SEND: u64 = 7;
 /// Only the order is stored, and each send is generated when it is due. There is one send per node
 /// per second, so storing them would dominate the memory of a large cluster.
 #[derive(Clone, Debug)]
-pub struct Sends {
+pub(crate) struct Sends {
     stream: Stream,
     nodes: usize,
     channels: u8,
@@ -26,7 +26,7 @@ pub struct Sends {
 impl Sends {
     /// The sends of a run with `nodes` nodes and `channels` channels that lasts for `span`.
     #[must_use]
-    pub fn new(seed: u64, nodes: usize, channels: u8, span: Duration, load: Load) -> Self {
+    pub(crate) fn new(seed: u64, nodes: usize, channels: u8, span: Duration, load: Load) -> Self {
         let count = match load.sends() && nodes >= 2 {
             true => nodes * (span.as_secs() as usize).clamp(1, 100),
             false => 0,

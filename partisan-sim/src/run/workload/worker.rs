@@ -14,7 +14,7 @@ const SIGNAL_LANE: Road = Road { channel: ChannelId::DEFAULT.0, key: None };
 
 /// A process of the workload.
 #[derive(Debug, Default)]
-pub struct Worker {
+pub(crate) struct Worker {
     monitors: Vec<u64>,
     linked: Vec<ProcessId>,
     timers: Vec<u64>,

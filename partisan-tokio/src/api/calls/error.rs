@@ -1,6 +1,7 @@
 //! Errors of calls.
 
-use partisan_proto::types::{CallError, Failure, NameError, NotWritten};
+use partisan_proto::internals::types::NotWritten;
+use partisan_proto::types::{CallError, Failure, NameError};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 

@@ -3,7 +3,8 @@
 use std::io;
 
 use partisan_proto::CommandError;
-use partisan_proto::types::{CallError, Failure, NotWritten};
+use partisan_proto::internals::types::NotWritten;
+use partisan_proto::types::{CallError, Failure};
 use thiserror::Error;
 
 use crate::types::error::NodeError;

@@ -26,8 +26,9 @@ use partisan_proto::NodeId;
 use partisan_proto::driver::call::{
     CallDriver, CallRoute, Calls, RequestMetadata, Serving, SharedCallers, Turn, follower_bytes,
 };
+use partisan_proto::internals::wire::CallFrame;
 use partisan_proto::types::{CallError, Encoded, Failure, ReplyTo, Serial, TraceParent};
-use partisan_proto::wire::{CallFrame, Frame, ProcessMessage, ServerAt};
+use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
 
 pub(crate) use self::in_loop::{Ended, HELD_CALL, is_call_event};
 pub(crate) use self::pending::{Outcome, PendingCall};

@@ -10,11 +10,12 @@ use partisan_proto::driver::call::{
 };
 use partisan_proto::driver::queues::Share;
 use partisan_proto::interface::{Lane, Request, Servant, Server};
+use partisan_proto::internals::wire::CallFrame;
 use partisan_proto::types::{
     CallError, ConnectionId, Encoded, Failure, Fingerprint, Instance, ReplyTo, RequestId, Serial,
     TraceParent,
 };
-use partisan_proto::wire::{CallFrame, Frame, ServerAt};
+use partisan_proto::wire::{Frame, ServerAt};
 use partisan_proto::{Action, ChannelId, CommandError, Instant, NodeId};
 
 use super::shard::{OutcomeSender, Shard};

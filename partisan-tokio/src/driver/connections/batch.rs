@@ -4,7 +4,9 @@ use std::io::IoSlice;
 
 use bytes::Bytes;
 use partisan_proto::driver::queues::RecordFrame;
-use partisan_proto::wire::{self, AppHeader, CallFrame, Frame};
+use partisan_proto::internals;
+use partisan_proto::internals::wire::CallFrame;
+use partisan_proto::wire::{self, AppHeader, Frame};
 
 /// Payloads of this many bytes or more are shared instead of copied.
 pub(crate) const MIN_SHARED_PAYLOAD: usize = 16 << 10;
@@ -85,27 +87,27 @@ impl Batch {
                 self.put_app(&AppHeader { destination }, Payload::Shared(payload));
             }
             Frame::Broadcast(message) => {
-                wire::encode_broadcast(message, &mut self.copied);
+                internals::wire::encode_broadcast(message, &mut self.copied);
                 self.put_payload(Payload::Shared(&message.payload));
             }
             Frame::Relayed { header, payload } => {
-                wire::encode_relayed(header, payload.len(), &mut self.copied);
+                internals::wire::encode_relayed(header, payload.len(), &mut self.copied);
                 self.put_payload(Payload::Shared(payload));
             }
             Frame::Request { header, payload } => {
-                wire::encode_request(header, payload.len(), &mut self.copied);
+                internals::wire::encode_request(header, payload.len(), &mut self.copied);
                 self.put_payload(Payload::Shared(payload));
             }
             Frame::Reply { header, payload } => {
-                wire::encode_reply(header, payload.len(), &mut self.copied);
+                internals::wire::encode_reply(header, payload.len(), &mut self.copied);
                 self.put_payload(Payload::Shared(payload));
             }
             Frame::Reliable { header, payload } => {
-                wire::encode_reliable(header, payload.len(), &mut self.copied);
+                internals::wire::encode_reliable(header, payload.len(), &mut self.copied);
                 self.put_payload(Payload::Shared(payload));
             }
             Frame::Newest { header, payload } => {
-                wire::encode_newest(header, payload.len(), &mut self.copied);
+                internals::wire::encode_newest(header, payload.len(), &mut self.copied);
                 self.put_payload(Payload::Shared(payload));
             }
             Frame::Hello(_) | Frame::Control(_) | Frame::Refuse(_) | Frame::Signal(_) => {
@@ -131,7 +133,7 @@ impl Batch {
             self.frames += u32::from(self.records.put(header, record, &mut self.copied));
             return;
         }
-        wire::encode_app(header, payload.len(), &mut self.copied);
+        internals::wire::encode_app(header, payload.len(), &mut self.copied);
         self.put_payload(payload);
     }
 

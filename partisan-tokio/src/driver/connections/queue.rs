@@ -16,9 +16,11 @@ use partisan_proto::Instant;
 use partisan_proto::driver::queues::{
     LaneShares, QueueGauge, QueueLimits, Room, Share, is_unreported_message,
 };
-use partisan_proto::types::into_payload;
+use partisan_proto::internals;
+use partisan_proto::internals::types::into_payload;
+use partisan_proto::internals::wire::{CallFrame, FRAME_PREFIX};
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::wire::{self, AppHeader, COMPRESS_FROM, CallFrame, FRAME_PREFIX, Frame};
+use partisan_proto::wire::{self, AppHeader, COMPRESS_FROM, Frame};
 use tokio::sync::Notify;
 
 use super::Connection;
@@ -517,7 +519,7 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
     let mut out = Vec::new();
     match outgoing {
         Outgoing::App { header, payload, .. } => {
-            wire::encode_app(header, payload.len(), &mut encoded);
+            internals::wire::encode_app(header, payload.len(), &mut encoded);
             payload.parts().iter().for_each(|part| encoded.extend_from_slice(part));
         }
         Outgoing::Call(frame) => {

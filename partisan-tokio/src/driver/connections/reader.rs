@@ -21,10 +21,11 @@ use bytes::Bytes;
 use partisan_proto::driver::fast_path::{ReceiveOrder, ReceivePath, may_be_held};
 use partisan_proto::driver::mailbox::{Arrival, Patience};
 use partisan_proto::driver::queues::{HEARD_EVERY, PublicationMerger};
+use partisan_proto::internals::wire::{CallFrame, ReliableRun};
 use partisan_proto::types::{CloseReason, DecodeError, TlsError};
 use partisan_proto::wire::{
-    self, BroadcastMessage, CallFrame, ControlMessage, Decoded, Destination, Frame, Frames, Hello,
-    MIN_FRAME_LIMIT, ReliableRun,
+    self, BroadcastMessage, ControlMessage, Decoded, Destination, Frame, Frames, Hello,
+    MIN_FRAME_LIMIT,
 };
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Duration, Instant, Sleep, sleep_until};

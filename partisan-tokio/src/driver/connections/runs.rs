@@ -8,8 +8,9 @@
 
 use std::sync::Arc;
 
+use partisan_proto::internals::wire::{BroadcastRun, ReliableRun};
 use partisan_proto::types::{CloseReason, HandlerId};
-use partisan_proto::wire::{BroadcastMessage, BroadcastRun, Frames, ReliableRun};
+use partisan_proto::wire::{BroadcastMessage, Frames};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Connection, Driver};
@@ -112,7 +113,8 @@ mod tests {
 
     use partisan_proto::ChannelId;
     use partisan_proto::driver::queues::Share;
-    use partisan_proto::wire::{self, FRAME_PREFIX, Frame, ReliableHeader};
+    use partisan_proto::internals::wire::FRAME_PREFIX;
+    use partisan_proto::wire::{self, Frame, ReliableHeader};
 
     use crate::driver::connections::{Admit, Outgoing};
     use crate::testing::LocalCluster;

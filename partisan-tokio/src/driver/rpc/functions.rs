@@ -11,8 +11,9 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use partisan_proto::driver::call::{CastAdmission, FunctionLimit, FunctionPermit, ServerKind};
 use partisan_proto::driver::host::{catch_as_failure, catch_panic};
+use partisan_proto::internals::types::NotWritten;
 use partisan_proto::types::{
-    Encoded, Failure, MAX_REASON, NotRead, NotWritten, ReasonBytes, ReplyTo, write_whole,
+    Encoded, Failure, MAX_REASON, NotRead, ReasonBytes, ReplyTo, write_whole,
 };
 use partisan_proto::{ExitReason, ProcessName};
 use serde::Serialize;

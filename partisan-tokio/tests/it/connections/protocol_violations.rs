@@ -4,10 +4,11 @@ use crate::support::{
     DEADLINE, LONG_TIMEOUT, RawPeer, cluster_name, config, eventually, name, next_broadcast,
     notified, pair, settings, skip, soon,
 };
+use partisan_proto::internals::wire::{PartitionMessage, RelayMessage, RelayNotice};
 use partisan_proto::types::{Epoch, HandlerId, Instance, MessageId, Refusal};
 use partisan_proto::wire::{
-    BroadcastMessage, ControlMessage, Destination, Frame, Hello, PartitionId, PartitionMessage,
-    RelayFailure, RelayHeader, RelayId, RelayMessage, RelayNotice, RelayedFrame,
+    BroadcastMessage, ControlMessage, Destination, Frame, Hello, PartitionId, RelayFailure,
+    RelayHeader, RelayId, RelayedFrame,
 };
 use partisan_proto::{Incarnation, NodeId};
 use partisan_tokio::membership::Notification;

@@ -8,9 +8,9 @@ use super::{Complaints, ban, check};
 /// The layers of `partisan-sim`, from the top. Each lists its modules, and its items that the crate
 /// root re-exports.
 const LAYERS: [&[&str]; 7] = [
-    &["applications", "explore", "paper", "services", "showcase"],
+    &["applications", "explore", "internals", "paper", "services", "showcase"],
     &["picture"],
-    &["run", "CustomOverlay", "Report", "Scenario", "Sparse", "Story"],
+    &["run", "CustomOverlay", "Report", "Scenario", "Story"],
     &["check"],
     &["measure"],
     &["network", "world", "World"],

@@ -172,8 +172,8 @@ fn layer_order(source: &Source) -> Complaints {
         forbidden.extend(SERVICES_IN_PROCESSES);
     }
 
-    // `driver` re-exports items of all layers, so no layer may use it.
-    let forbidden = forbidden.iter().chain(&["driver"]);
+    // `driver` and `internals` re-export items of all layers, so no layer may use them.
+    let forbidden = forbidden.iter().chain(&["driver", "internals"]);
     let forbidden: Vec<String> = forbidden.map(|layer| format!("crate::{layer}")).collect();
     let forbidden: Vec<&str> = forbidden.iter().map(String::as_str).collect();
     let advice = "that is a higher layer: leave a `Change` for it, or move the type to a lower one";

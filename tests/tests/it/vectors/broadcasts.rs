@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use partisan_proto::Incarnation;
-use partisan_proto::types::{Bounded, HandlerId, Instance, MessageId};
-use partisan_proto::wire::{
-    Announcement, BroadcastMessage, ControlMessage, Frame, Graft, Heartbeat, Holdings,
-    PlumtreeMessage, Range, Subject, TreeId, Wanted,
+use partisan_proto::internals::wire::{
+    Announcement, Graft, Heartbeat, Holdings, PlumtreeMessage, Range, Subject, TreeId, Wanted,
 };
+use partisan_proto::types::{Bounded, HandlerId, Instance, MessageId};
+use partisan_proto::wire::{BroadcastMessage, ControlMessage, Frame};
 
 use super::{Vector, control, spec};
 

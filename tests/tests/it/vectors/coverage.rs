@@ -6,12 +6,14 @@ use std::mem::discriminant;
 
 use bytes::BytesMut;
 use partisan_proto::ExitReason;
+use partisan_proto::internals::wire::{
+    Declined, DisconnectReason, HyParViewMessage, PartitionMessage, PlumtreeMessage, Priority,
+    RelayMessage, ScampMessage, StarMessage, TreeId,
+};
 use partisan_proto::types::Refusal;
 use partisan_proto::wire::{
-    ControlMessage, Declined, Decoded, Destination, DisconnectReason, FlowMessage, Frame,
-    GoodbyeReason, Gossip, HyParViewMessage, PartitionMessage, PlumtreeMessage, Priority,
-    ProcessMessage, RelayMessage, RelayedFrame, Role, ScampMessage, ServerAt, StarMessage,
-    TargetAt, TreeId, decode, encode,
+    ControlMessage, Decoded, Destination, FlowMessage, Frame, GoodbyeReason, Gossip,
+    ProcessMessage, RelayedFrame, Role, ServerAt, TargetAt, decode, encode,
 };
 
 use super::vectors;

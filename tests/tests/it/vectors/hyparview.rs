@@ -1,11 +1,12 @@
 //! Vectors of HyParView, and of X-BOT, which optimizes HyParView's links.
 
-use partisan_proto::types::{Bounded, Instance};
-use partisan_proto::wire::{
-    ControlMessage, Costs, Declined, DisconnectReason, HyParViewMessage, Introduction,
-    Introductions, NeighborAccept, NeighborDecline, NeighborEnd, NeighborRequest, Optimize,
-    Priority, Replace, Round, Shuffle, ShuffleReply, Switch, Verdict, Walk,
+use partisan_proto::internals::wire::{
+    Costs, Declined, DisconnectReason, HyParViewMessage, Introduction, Introductions,
+    NeighborAccept, NeighborDecline, NeighborEnd, NeighborRequest, Optimize, Priority, Replace,
+    Round, Shuffle, ShuffleReply, Switch, Verdict, Walk,
 };
+use partisan_proto::types::{Bounded, Instance};
+use partisan_proto::wire::ControlMessage;
 use partisan_proto::{Incarnation, NodeId};
 
 use super::{Vector, control, spec};

@@ -7,6 +7,7 @@ use std::fs;
 use bytes::Bytes;
 use partisan_proto::driver::services::Locations;
 use partisan_proto::interface::{ProcessAct, Server};
+use partisan_proto::internals::wire::LeaseMessage;
 use partisan_proto::processes::behaviour::{Protocol, ServerProcess, ServerRef};
 use partisan_proto::processes::keyed::{KeyRouter, KeyedError, KeyedOptions, KeyedProtocol};
 use partisan_proto::processes::leases::{LeaseReply, LeaseServer};
@@ -15,7 +16,6 @@ use partisan_proto::processes::{Actor, ActorContext, Effect, Solo};
 use partisan_proto::types::{
     Bounded, CallError, Failure, Instance, Serial, read_whole, write_whole,
 };
-use partisan_proto::wire::LeaseMessage;
 use partisan_proto::{Duration, ExitReason, Incarnation, NodeId, ProcessId, Signal};
 use serde::Serialize;
 

@@ -1,9 +1,10 @@
 //! Vectors of the messages of optional features, such as TLS, flow control and leases.
 
+use partisan_proto::internals::wire::{LeaseMessage, OnDemandMessage};
 use partisan_proto::types::{Refusal, RequestId, Serial};
 use partisan_proto::wire::{
-    Bounded, Confirm, ControlMessage, Custom, FEATURE_TLS, FlowMessage, Frame, Hello, LeaseMessage,
-    OnDemandMessage, ReceiverId, RenewedCertificate, RequestHeader, Role, ServerAt,
+    Bounded, Confirm, ControlMessage, Custom, FEATURE_TLS, FlowMessage, Frame, Hello, ReceiverId,
+    RenewedCertificate, RequestHeader, Role, ServerAt,
 };
 use partisan_proto::{Duration, Incarnation, NodeId};
 

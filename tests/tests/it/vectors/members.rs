@@ -1,9 +1,9 @@
 //! Vectors of the membership managers except HyParView.
 
+use partisan_proto::internals::wire::{Introduction, ScampMessage, StarMessage, StarPiece};
 use partisan_proto::types::Bounded;
 use partisan_proto::wire::{
-    ControlMessage, Delta, Digest, Entry, Gossip, Introduction, Presence, Request, ScampMessage,
-    StarMessage, StarPiece, Summary, SummaryEntry,
+    ControlMessage, Delta, Digest, Entry, Gossip, Presence, Request, Summary, SummaryEntry,
 };
 use partisan_proto::{Incarnation, NodeId};
 

@@ -1,10 +1,11 @@
 //! Vectors of relayed messages, acknowledged messages and injected partitions.
 
+use partisan_proto::internals::wire::{PartitionMessage, RelayMessage, RelayNotice};
 use partisan_proto::types::{Bounded, Instance, LabelId, LabelName};
 use partisan_proto::wire::{
     Acknowledgement, CausalHeader, ControlMessage, Dependency, Destination, Elsewhere, Frame,
-    InOrder, NewestHeader, PartitionId, PartitionMessage, RelayFailure, RelayHeader, RelayId,
-    RelayMessage, RelayNotice, RelayedFrame, ReliableHeader, Terms,
+    InOrder, NewestHeader, PartitionId, RelayFailure, RelayHeader, RelayId, RelayedFrame,
+    ReliableHeader, Terms,
 };
 use partisan_proto::{Incarnation, NodeId};
 

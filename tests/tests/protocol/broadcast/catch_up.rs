@@ -6,7 +6,8 @@ use partisan_proto::config::{ClientServerConfig, ManagerConfig};
 use partisan_proto::types::Tag;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Config, Duration};
-use partisan_sim::check::{self, broadcast};
+use partisan_sim::internals::check;
+use partisan_sim::internals::check::broadcast;
 use partisan_sim::run::workload::Work;
 use partisan_sim::{Death, Restart, Verdict, World, WorldOptions};
 

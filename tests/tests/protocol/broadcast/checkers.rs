@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use partisan_proto::config::{BroadcastConfig, HandlerOptions, OwnTrees};
+use partisan_proto::internals::wire::{Heartbeat, PlumtreeMessage};
 use partisan_proto::types::{HandlerId, HandlerName, MessageId};
-use partisan_proto::wire::{
-    BroadcastMessage, ControlMessage, Destination, Frame, Heartbeat, PlumtreeMessage,
-};
+use partisan_proto::wire::{BroadcastMessage, ControlMessage, Destination, Frame};
 use partisan_proto::{Action, Config, Duration};
-use partisan_sim::check::broadcast::{self, Ledger, Watch, crooked, leak, problem};
-use partisan_sim::check::{self, Checker, ViolationKind};
-use partisan_sim::run::workload::{Notice, Work};
+use partisan_sim::check::{Checker, ViolationKind};
+use partisan_sim::internals::check;
+use partisan_sim::internals::check::broadcast;
+use partisan_sim::internals::check::broadcast::{Ledger, Watch, crooked, leak, problem};
+use partisan_sim::internals::workload::Notice;
+use partisan_sim::run::workload::Work;
 use partisan_sim::world::{Happened, Step, store};
 use partisan_sim::{InFlight, Verdict, World, WorldOptions};
 

@@ -6,8 +6,9 @@ use partisan_proto::config::{
 };
 use partisan_proto::driver::mailbox::Load;
 use partisan_proto::endpoint::{EndpointEvent, Network};
+use partisan_proto::internals::wire::StarMessage;
 use partisan_proto::types::Tag;
-use partisan_proto::wire::{ControlMessage, Destination, Frame, StarMessage};
+use partisan_proto::wire::{ControlMessage, Destination, Frame};
 use partisan_proto::{ChannelId, Config, Contact, Duration, Notification, Send};
 use partisan_sim::Death;
 

@@ -16,7 +16,7 @@ use partisan_proto::processes::groups::{
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Config, Duration, NodeId, ProcessId, ProcessName};
-use partisan_sim::showcase::paper::config::hyparview;
+use partisan_sim::internals::paper::config::hyparview;
 use partisan_sim::{Cut, InFlight, Restart, Verdict, World, tier};
 
 use crate::setup::{count_frames, watched};

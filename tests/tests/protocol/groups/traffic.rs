@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use partisan_proto::Config;
-use partisan_sim::showcase::paper::config::hyparview;
-use partisan_sim::showcase::paper::costs::{Cost, Costs};
+use partisan_sim::internals::paper::config::hyparview;
+use partisan_sim::internals::paper::costs::{Cost, Costs};
 use partisan_sim::tier;
 
 /// The frames that the services send for an event. Overlay and handshake frames are excluded,

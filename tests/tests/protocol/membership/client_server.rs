@@ -14,8 +14,9 @@ use std::sync::Arc;
 use partisan_proto::config::{ClientServerConfig, ManagerConfig, OnDemandConfig};
 use partisan_proto::types::Tag;
 use partisan_proto::{ChannelId, Config, Duration, ExitReason, Notification};
-use partisan_sim::check::{self, broadcast, star};
 use partisan_sim::draw::{Label, Stream};
+use partisan_sim::internals::check;
+use partisan_sim::internals::check::{broadcast, star};
 use partisan_sim::{Cut, Death, Restart, World, WorldOptions, tier};
 
 use crate::actors::Probe;

@@ -1,7 +1,8 @@
 //! Nodes that find each other only through discovery form one cluster despite faults.
 
 use partisan_proto::driver::discovery::{Discovery, JoinId, NodeState, Step};
-use partisan_proto::types::{Random, Ticket};
+use partisan_proto::internals::types::Random;
+use partisan_proto::types::Ticket;
 use partisan_proto::{Contact, Duration};
 use partisan_sim::check::{self, mesh};
 use partisan_sim::{Restart, World, WorldOptions};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use clap::ValueEnum;
 use partisan_proto::config::{ManagerConfig, PluggableConfig, ScampConfig, StrategyConfig};
 use partisan_proto::{Config, Duration};
-use partisan_sim::check::scamp;
+use partisan_sim::internals::check::scamp;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::{Bootstrap, Load};
 use partisan_sim::{Scenario, Wire, World, WorldOptions};

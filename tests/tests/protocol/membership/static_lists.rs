@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use partisan_proto::config::{ManagerConfig, StaticConfig, StaticPeer};
 use partisan_proto::{Command, Config, Duration, Notification};
-use partisan_sim::network::address;
+use partisan_sim::internals::network::address;
 use partisan_sim::world::node_name;
 use partisan_sim::{Restart, World};
 

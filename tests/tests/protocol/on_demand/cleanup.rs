@@ -4,8 +4,9 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use partisan_proto::internals::wire::OnDemandMessage;
 use partisan_proto::types::Refusal;
-use partisan_proto::wire::{ControlMessage, Frame, OnDemandMessage};
+use partisan_proto::wire::{ControlMessage, Frame};
 use partisan_proto::{ChannelId, ChannelOptions, Channels, Config, Duration};
 use partisan_sim::{Verdict, World};
 

@@ -10,12 +10,13 @@ use partisan_proto::config::{
 };
 use partisan_proto::connections::OnDemandCounters;
 use partisan_proto::interface::{SendReliable, Server, SpawnOptions};
+use partisan_proto::internals::wire::OnDemandMessage;
 use partisan_proto::processes::behaviour::ServerProcess;
 use partisan_proto::processes::keyed::{KeyRouter, KeyedOptions};
 use partisan_proto::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
 use partisan_proto::processes::{ActorContext, Input};
 use partisan_proto::types::{CallError, ChannelOptions, Channels, ReachError};
-use partisan_proto::wire::{ControlMessage, Frame, OnDemandMessage};
+use partisan_proto::wire::{ControlMessage, Frame};
 use partisan_proto::{
     Answer, ChannelId, Command, CommandError, Config, Duration, ExitReason, NodeId, Notification,
     ProcessId, Signal,

@@ -9,7 +9,7 @@ use partisan_proto::types::Target;
 use partisan_proto::{
     ChannelId, ChannelOptions, Channels, Command, Config, Duration, ExitReason, ProcessId, Signal,
 };
-use partisan_sim::check::processes::{Exits, Monitors, Truth, links};
+use partisan_sim::internals::check::processes::{Exits, Monitors, Truth, links};
 use partisan_sim::{Cut, World, WorldOptions, tier};
 
 use super::signals;

@@ -16,12 +16,14 @@ use partisan_proto::{
     Action, ChannelId, ChannelName, ChannelOptions, Channels, Command, CommandError, Config,
     Duration, Event, ExitReason, ProcessId, ProcessName, SendReliable, Signal,
 };
-use partisan_sim::check::processes::{
-    self, Acknowledged, Monitors, NodeNews, Outcomes, Truth, links,
-};
 use partisan_sim::check::{Checker, ViolationKind, mesh};
-use partisan_sim::run::workload::deed::{Aim, Deed, Ending, Manner, Parcel, Road, Said};
-use partisan_sim::run::workload::processes::{labels, prepare};
+use partisan_sim::internals::check::processes;
+use partisan_sim::internals::check::processes::{
+    Acknowledged, Monitors, NodeNews, Outcomes, Truth, links,
+};
+use partisan_sim::internals::workload::processes::{labels, prepare};
+use partisan_sim::internals::workload::{Parcel, Said};
+use partisan_sim::run::workload::deed::{Aim, Deed, Ending, Manner, Road};
 use partisan_sim::run::workload::{Load, Work};
 use partisan_sim::world::{Happened, Restart, Step};
 use partisan_sim::{InFlight, Scenario, Verdict, World, WorldOptions};

@@ -9,7 +9,8 @@ use partisan_proto::processes::behaviour::{ServerProcess, ServerRef};
 use partisan_proto::wire::{BroadcastMessage, Frame};
 use partisan_proto::{Config, Duration};
 use partisan_sim::check::ViolationKind;
-use partisan_sim::draw::{Label, draw};
+use partisan_sim::draw::Label;
+use partisan_sim::internals::draw::draw;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::{Bootstrap, Load, Work};
 use partisan_sim::showcase::applications::actors::SiloOptions;
@@ -382,7 +383,8 @@ mod byte_streams {
 }
 
 mod the_leases {
-    use partisan_proto::wire::{Bounded, ControlMessage, LeaseMessage};
+    use partisan_proto::internals::wire::LeaseMessage;
+    use partisan_proto::wire::{Bounded, ControlMessage};
 
     use super::*;
 

@@ -4,17 +4,18 @@
 use bytes::Bytes;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, StaticConfig};
 use partisan_proto::interface::{Change, Context, Timer};
+use partisan_proto::internals::wire::{
+    DisconnectReason, HyParViewMessage, NeighborAccept, RelayMessage,
+};
 use partisan_proto::membership::{Manager, Views};
 use partisan_proto::types::{Instance, Ticket};
-use partisan_proto::wire::{
-    ControlMessage, DisconnectReason, Frame, Gossip, HyParViewMessage, NeighborAccept, PartitionId,
-    RelayFailure, RelayHeader, RelayMessage,
-};
+use partisan_proto::wire::{ControlMessage, Frame, Gossip, PartitionId, RelayFailure, RelayHeader};
 use partisan_proto::{
     Action, Address, ChannelId, Command, Config, Contact, Duration, Incarnation, Member, NodeId,
     NodeName, NodeSpec, Notification,
 };
-use partisan_sim::check::{self, Violation, ViolationKind, hyparview, mesh};
+use partisan_sim::check::{self, Violation, ViolationKind, mesh};
+use partisan_sim::internals::check::{Partitions, hyparview};
 use partisan_sim::run::workload::Work;
 use partisan_sim::world::{Happened, Step};
 use partisan_sim::{InFlight, Verdict, World, WorldOptions};
@@ -208,7 +209,7 @@ fn a_message_that_crosses_a_partition_is_reported() {
     let begins = Action::Notify(Notification::PartitionInjected { id });
     let crosses = Action::Send { connection: link.id, frame };
     let found = |actions: &[Action]| {
-        let mut checker = check::Partitions::default();
+        let mut checker = Partitions::default();
         let mut found = Vec::new();
         let now = world.now();
         let node = 0;

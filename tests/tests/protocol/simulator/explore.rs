@@ -11,12 +11,12 @@ use partisan_proto::config::{
     StrategyConfig,
 };
 use partisan_proto::wire::{self, Decoded, Frame};
-use partisan_sim::draw::mix;
 use partisan_sim::explore::cluster::{Cluster, Host, Load, Packet};
 use partisan_sim::explore::protocols::examples;
 use partisan_sim::explore::{
     Conversation, Covered, Fault, Machine, Nodes, Order, Output, Scope, explore,
 };
+use partisan_sim::internals::draw::mix;
 use partisan_sim::tier;
 
 /// A synthetic protocol in which a node's state is a hash of all messages that it has received, in

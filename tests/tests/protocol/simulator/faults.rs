@@ -5,14 +5,16 @@ use std::collections::BTreeSet;
 use partisan_proto::wire::{self, Decoded, Destination, Frame};
 use partisan_proto::{ChannelId, CommandError, Duration, Incarnation, Instant};
 use partisan_sim::check::{self, ViolationKind};
+use partisan_sim::internals::check::Arrivals;
+use partisan_sim::internals::run::draw_faults;
 use partisan_sim::network::Bandwidth;
-use partisan_sim::run::fault::{Fault, FaultClass, draw_faults};
+use partisan_sim::run::fault::{Fault, FaultClass};
 use partisan_sim::{Death, Restart, Verdict, World, WorldOptions};
 
 fn cluster(nodes: usize) -> World {
     let mut world = World::new(WorldOptions::default());
     check::watch(&mut world);
-    world.check(check::Arrivals::default());
+    world.check(Arrivals::default());
     world.add_nodes(nodes);
     (1..nodes).for_each(|node| _ = world.join(node, 0));
     world.run_for(Duration::from_secs(10));

@@ -12,7 +12,8 @@ use partisan_proto::processes::behaviour::{
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::{Config, Duration, ExitReason, NodeId};
-use partisan_sim::draw::{Label, draw};
+use partisan_sim::draw::Label;
+use partisan_sim::internals::draw::draw;
 use partisan_sim::{Restart, World, tier};
 
 use crate::actors::{Killer, Worker};

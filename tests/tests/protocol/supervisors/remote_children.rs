@@ -13,8 +13,10 @@ use partisan_proto::processes::behaviour::{
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::{ChannelId, Config, Duration, ExitReason, Instant, NodeId, ProcessId};
-use partisan_sim::draw::{Label, draw};
-use partisan_sim::run::fault::{FaultClass, draw_faults};
+use partisan_sim::draw::Label;
+use partisan_sim::internals::draw::draw;
+use partisan_sim::internals::run::draw_faults;
+use partisan_sim::run::fault::FaultClass;
 use partisan_sim::world::node_name;
 use partisan_sim::{Cut, Restart as NodeRestart, World, tier};
 

@@ -22,7 +22,7 @@ use partisan_proto::processes::topics::{
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::wire::Frame;
 use partisan_proto::{ChannelId, Duration, ExitReason, Instant, ProcessId, ProcessName, Signal};
-use partisan_sim::check::broadcast;
+use partisan_sim::internals::check::broadcast;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;
 use partisan_sim::showcase::applications::{Application, ask_all, broken, groups, process};

@@ -201,7 +201,6 @@ frozen! {
         struct TimerId { owner number }
         enum Reference { Process Name Request }
         struct SelfDescribing<()> { 0 }
-        struct NotWritten<'_> { 0 }
         struct Address { host port }
         struct ChannelSpec { name parallelism }
         enum Host { Ip Name }
@@ -242,6 +241,20 @@ frozen! {
         }
         enum Role { Connector Acceptor }
         struct VersionRange { least most }
+        struct PartitionId { origin incarnation number }
+        struct ProcessAt { birth serial }
+        enum ProcessMessage {
+            Monitor Demonitor Down DownSeen Link Unlink Unlinked Exit Abandon Series Repeat Handled
+            Settle Settled
+        }
+        enum TargetAt { Process Name }
+        struct Refuse { refusal proof }
+        struct RelayHeader { id target ttl hops flooded key cargo destination }
+        struct RelayId { origin incarnation sequence }
+        enum RelayedFrame { Message Reliable Acknowledgement }
+    }
+    // These are not part of the API, but nodes of the last release decode them.
+    partisan_proto::internals::wire {
         struct Costs { old new }
         enum Declined { Full Placed Crowded }
         enum DisconnectReason { Evicted Replaced Leaving Withdrawn Exchanged }
@@ -262,7 +275,6 @@ frozen! {
         struct Switch { round seen candidate }
         struct Verdict { round seen accepted had_room }
         struct Walk { node hops joins }
-        struct PartitionId { origin incarnation number }
         enum PartitionMessage { Inject Resolve Active }
         struct Announcement { id hops own subject }
         struct Graft { tree wanted }
@@ -273,22 +285,13 @@ frozen! {
         struct Subject { handler key }
         enum TreeId { Shared Own }
         struct Wanted { id subject }
-        struct ProcessAt { birth serial }
-        enum ProcessMessage {
-            Monitor Demonitor Down DownSeen Link Unlink Unlinked Exit Abandon Series Repeat Handled
-            Settle Settled
-        }
-        enum TargetAt { Process Name }
-        struct Refuse { refusal proof }
-        struct RelayHeader { id target ttl hops flooded key cargo destination }
-        struct RelayId { origin incarnation sequence }
         enum RelayMessage { Failed Found Astray TooLarge }
         struct RelayNotice { id target hops }
-        enum RelayedFrame { Message Reliable Acknowledgement }
         struct Introduction { incarnation spec }
         enum ScampMessage { Holds Subscribe Subscribed Forward Remove Replace Gone Heartbeat }
         enum StarMessage { Attach Servers Refer News Clients }
         struct StarPiece { entries last }
+        struct LeaseMessage { round is_answer content }
     }
 }
 
@@ -345,7 +348,6 @@ frozen! {
         enum WhenFull { Miss Wait }
     }
     partisan_proto::wire {
-        struct LeaseMessage { round is_answer content }
         struct RenewedCertificate { chain scheme signature }
     }
 }

@@ -51,7 +51,6 @@ frozen! {
         struct Session { router number }
     }
     partisan_sim::check {
-        struct Local {}
         struct Violation { kind at node explanation }
         enum ViolationKind {
             Alternation Resurrection Order Duplicate Misdelivered Monitor Exit Link Call
@@ -60,9 +59,6 @@ frozen! {
             Untold Parted Undelivered Promise Restless Panic Nondeterminism Overrun Flooded
             Impatient
         }
-    }
-    partisan_sim::check::fixed {
-        struct NoStrangers {}
     }
     partisan_sim::draw {
         enum Label {
@@ -99,18 +95,11 @@ frozen! {
     partisan_sim::measure {
         struct Distances { sources pairs mean diameter last_hop reach }
         struct Flood { hops parents reached last_hop copies }
-        struct Sample { at live components cut_off degrees symmetric accuracy passive frames }
-        struct Snapshot { at overlay }
         struct Histogram { counts }
         struct Shape {
             nodes components largest degrees in_degrees symmetric accuracy clustering path diameter
             last_hop reach distances
         }
-        struct Stop { node from hops at }
-    }
-    partisan_sim::measure::broadcast {
-        struct Cost { messages missed redundancy last_hop last_arrival mean_hops }
-        struct Spread { first last deliveries last_hop hops }
     }
     partisan_sim::network {
         enum Side { Dialler Listener }
@@ -125,35 +114,6 @@ frozen! {
     }
     partisan_sim::network::rules {
         struct InFlight<'_> { at from to connection frame }
-    }
-    partisan_sim::showcase::paper {
-        struct Figure { note picture }
-        enum Gate { AtMost AtLeast Between }
-        struct Row { experiment measure paper ours gate }
-        struct Options { quick seeds jobs }
-        enum Paper { Baseline Churn Hyparview Plumtree Scamp Xbot }
-    }
-    partisan_sim::showcase::paper::hyparview {
-        struct Subject { config cycle cyclic }
-    }
-    partisan_sim::showcase::paper::plumtree {
-        struct Single { nodes last_hop last_arrival }
-    }
-    partisan_sim::showcase::paper::storm {
-        enum Storm { Even OneSlow Stores }
-    }
-    partisan_sim::showcase::paper::xbot {
-        struct Subjects { plain optimized }
-    }
-    partisan_sim::picture {
-        struct Chart<'_> { title axis curves range marks }
-        struct Curve { name points }
-        struct Bars<'_> { title axis what histogram compare }
-        enum Coloring { Degree Region }
-        struct Message { from sent arrived name }
-        struct Seen { messages lives }
-        enum Edge { Eager Lazy }
-        struct Tree { parents hops spans }
     }
     partisan_sim::run {
         struct MemoryProbe { in_use peak reset }
@@ -174,9 +134,6 @@ frozen! {
             PauseReceiver Return SwapAddresses Renumber DieHalfway TurnClock Cure
         }
     }
-    partisan_sim::run::sparse {
-        struct Sparse { seed nodes span memory }
-    }
     partisan_sim::run::story {
         struct Plan { faults work }
         enum Story { Contact Chain Random FlashCrowd MassFailure Churn }
@@ -187,8 +144,6 @@ frozen! {
             None Traffic Churn Relay Broadcast Processes Kv Router Actors Chat Groups Cache Streams
             Leases
         }
-        struct Notice { from number }
-        struct Stamp { from to life channel key relay number }
         enum Work {
             Join Leave Remove Disconnect Send InjectPartition ResolvePartitions Broadcast Write Deed
             Use Parcels SendLong
@@ -202,10 +157,7 @@ frozen! {
         }
         enum Ending { Normal Shutdown Own }
         enum Manner<()> { AtOnce Later Never Ends Elsewhere }
-        struct Note { from to road number }
-        struct Parcel { from life to label order number }
         struct Road { channel key }
-        enum Said { Do Note Question AnswerFor Exit Parcel Remind }
     }
     partisan_sim::world {
         enum DriverError { WallClock LateInbox }
