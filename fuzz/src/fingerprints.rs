@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use partisan_proto::types::{Encoded, Fingerprint, read_whole};
+use partisan_proto::internals::types::{Encoded, Fingerprint};
+use partisan_proto::types::read_whole;
 use serde::{Deserialize, Serialize};
 
 /// A value with each kind of serde call. The aliases move the names in serde's list of variants.

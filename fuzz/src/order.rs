@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::Bytes;
 use partisan_proto::ChannelId;
-use partisan_proto::driver::fast_path::{FOLLOWERS_MAX, Progress, ReceiveOrder, ReceivePath};
+use partisan_proto::internals::driver::fast_path::{
+    FOLLOWERS_MAX, Progress, ReceiveOrder, ReceivePath,
+};
 use partisan_proto::wire::{ControlMessage, Destination, Frame};
 
 #[derive(Debug, Arbitrary)]

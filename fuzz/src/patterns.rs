@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use partisan_proto::driver::services::Patterns;
+use partisan_proto::internals::services::Patterns;
 use partisan_proto::processes::topics::{MAX_PATTERN, MAX_PATTERN_LEVELS, TopicName, TopicRefusal};
 
 /// Runs lines of text. One that begins with `>` adds a pattern, one with `<` removes it, and any other is a name.

@@ -2,7 +2,7 @@
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::BytesMut;
-use partisan_proto::driver::queues::PublicationMerger;
+use partisan_proto::internals::driver::PublicationMerger;
 use partisan_proto::types::DecodeError;
 use partisan_proto::wire::{
     Decoded, Destination, Frame, Frames, MAX_CONTROL_FRAME, compress_frame, decode, encode, missing,

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 use divan::Bencher;
 use divan::counter::BytesCount;
-use partisan_proto::internals::wire::encode_app;
+use partisan_proto::internals::wire::{AppHeader, encode_app};
 use partisan_proto::types::Bounded;
 use partisan_proto::wire::{
-    AppHeader, ControlMessage, Delta, Destination, Digest, Entry, Frame, Gossip, Presence, Summary,
+    ControlMessage, Delta, Destination, Digest, Entry, Frame, Gossip, Presence, Summary,
     SummaryEntry, decode, encode,
 };
 use partisan_proto::{Channels, Incarnation, NodeId, NodeName, NodeSpec};

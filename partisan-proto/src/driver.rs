@@ -122,13 +122,9 @@
 //! | `services` | shards that move, lost leases, and nodes that groups suspect |
 //! | `driver` | everything outside the core; the targets do not begin with `partisan_proto` |
 
-#[doc(hidden)]
-pub use crate::config::security;
 #[cfg(feature = "tls")]
 #[doc(inline)]
 pub use crate::connections::for_drivers::tls;
-#[doc(hidden)]
-pub use crate::messaging::for_drivers::fast_path;
 #[doc(inline)]
 pub use crate::{
     membership::for_drivers::discovery,
@@ -139,24 +135,16 @@ pub use crate::{
 pub mod queues {
     //! The send queue of a connection, and backpressure on its senders.
 
-    #[doc(hidden)]
-    pub use crate::{
-        connections::merging::PublicationMerger,
-        messaging::delivery::budget::Budget,
-        types::usage::{TimedUsage, USAGE_CHECK_INTERVAL, Usage, Verdict},
-    };
     #[doc(inline)]
     pub use crate::{
         connections::{
             pending::{Overflow, Pending},
             queue::{FLUSH_DEADLINE, HEARD_EVERY, QueueGauge, QueueLimits},
-            records::RecordFrame,
             shares::LaneShares,
         },
         interface::{
             context::Receivers,
             declaration::is_unreported_message,
-            held::HeldSenders,
             room::{Room, Share, SubscriberState},
         },
         messaging::broadcast::burst::{Burst, Pace},
@@ -174,29 +162,6 @@ pub mod services {
     #[doc(inline)]
     pub use crate::{
         processes::behaviour::TimeOfDay,
-        services::{
-            groups::{fanout::OFFER_PATIENCE, sending::Recipient},
-            leases::clocks::Clocks,
-        },
-    };
-    #[doc(hidden)]
-    pub use crate::{
-        processes::offer::{DirectDelivery, RunMailboxes},
-        services::{
-            client::{any_call::AnyCall, downs::Downs, running_timeout::RunningTimeout},
-            groups::fanout::Fanout,
-            keyed::{
-                lanes::CallLanes,
-                local::nested_request,
-                locations::{DirectCall, Locations, SharedLocations},
-            },
-            receiver_poll::RECHECK,
-            topics::{
-                draft::{CopyWay, Dispatch, Draft, WaitingCopy},
-                patterns::Patterns,
-                record::EventRun,
-            },
-        },
-        types::{log::NodeNames, rtt::RttEstimator},
+        services::{groups::sending::Recipient, leases::clocks::Clocks},
     };
 }

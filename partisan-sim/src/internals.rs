@@ -71,3 +71,9 @@ pub mod workload {
         pub use crate::run::workload::processes::*;
     }
 }
+
+pub mod world {
+    pub mod trace {
+        pub use crate::world::trace::*;
+    }
+}

@@ -7,10 +7,12 @@ use std::ops::DerefMut;
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::Bytes;
 use partisan_proto::config::CallConfig;
-use partisan_proto::driver::call::{CallDriver, CallRoute, CallTable, Calls, Deadline};
+use partisan_proto::driver::call::{CallDriver, CallRoute, Deadline};
 use partisan_proto::interface::{Call, Lane, Request, Servant, Server};
+use partisan_proto::internals::call::{CallTable, Calls};
+use partisan_proto::internals::types::Encoded;
 use partisan_proto::types::{
-    CallError, ConnectionId, Duration, Encoded, Failure, Instance, ReplyTo, RequestId, Serial,
+    CallError, ConnectionId, Duration, Failure, Instance, ReplyTo, RequestId, Serial,
 };
 use partisan_proto::wire::{Frame, ProcessAt, ReplyHeader, RequestHeader, ServerAt};
 use partisan_proto::{CommandError, ExitReason, Incarnation, Instant, NodeId, ProcessId};

@@ -3,10 +3,11 @@
 use arbitrary::Arbitrary;
 use bytes::Bytes;
 use partisan_proto::interface::Server;
+use partisan_proto::internals::services::GROUP_HANDLER;
 use partisan_proto::internals::wire::LeaseMessage;
 use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
 use partisan_proto::processes::behaviour::{Protocol, ServerRef};
-use partisan_proto::processes::groups::{GROUP_HANDLER, GroupCall, GroupServer};
+use partisan_proto::processes::groups::{GroupCall, GroupServer};
 use partisan_proto::processes::leases::{LeaseCall, LeaseServer, VoteRequest};
 use partisan_proto::processes::topics::{TopicCall, TopicServer, WhenFull};
 use partisan_proto::types::{Bounded, HandlerId, Serial, Target, write_whole};

@@ -80,7 +80,7 @@ mod process;
 mod relay;
 mod scamp;
 #[doc(hidden)]
-pub mod security;
+pub(crate) mod security;
 
 #[doc(no_inline)]
 pub use crate::types::{ChannelOptions, Channels, Compression, MAX_CHANNELS, MAX_PARALLELISM};
@@ -539,7 +539,7 @@ const fn within(key: &'static str, given: u64, least: u64, most: u64) -> Result<
 
 /// Serde functions for durations as text: a whole number with the unit `ns`, `us`, `ms`, `s`, `m`,
 /// `h` or `d`.
-pub mod duration_text {
+pub(crate) mod duration_text {
     use alloc::format;
     use alloc::string::String;
     use core::fmt;

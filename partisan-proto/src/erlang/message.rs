@@ -23,7 +23,10 @@ pub(super) const RESERVED: [&str; 2] = [MANAGER, MONITOR];
 /// # Errors
 /// [`TermError::TooLong`] if the frame claims more than `limit` bytes. A
 /// [`FrameReader`](super::FrameReader) skips such a frame.
-pub fn take_frame(received: &mut BytesMut, limit: usize) -> Result<Option<Bytes>, TermError> {
+pub(crate) fn take_frame(
+    received: &mut BytesMut,
+    limit: usize,
+) -> Result<Option<Bytes>, TermError> {
     let Some(length) = received.first_chunk() else {
         return Ok(None);
     };

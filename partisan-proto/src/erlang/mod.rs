@@ -57,7 +57,6 @@ pub use interface::{
     Outbox, RPC_NAME, ReplyTo,
 };
 pub use members::MembershipError;
-pub use message::take_frame;
 pub use node::{MailboxLoad, Node, Pause};
 pub use notification::{Counters, Notification};
 pub use reference::{RefKind, RemoteRef};

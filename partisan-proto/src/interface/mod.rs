@@ -17,9 +17,9 @@ pub(crate) mod load;
 mod log;
 pub(crate) mod marked;
 mod neighbors;
-mod notification;
-mod on_demand;
-mod process;
+pub(crate) mod notification;
+pub(crate) mod on_demand;
+pub(crate) mod process;
 mod question;
 pub(crate) mod room;
 mod routes;
@@ -40,16 +40,11 @@ pub use context::{Context, Me};
 pub(crate) use environment::Environment;
 pub use event::{Event, TlsBinding};
 pub use neighbors::Neighbors;
-#[doc(hidden)]
-pub use notification::advice_for_write;
 pub use notification::{
     DialError, ExchangeOutcome, LaneFault, LeaseLoss, LeaseStatus, Notification,
 };
-#[doc(hidden)]
-pub use on_demand::OnDemandChange;
-pub(crate) use on_demand::{Peer, Step};
-#[doc(hidden)]
-pub use process::ReachNews;
+pub(crate) use on_demand::{OnDemandChange, Peer, Step};
+pub(crate) use process::ReachNews;
 pub use process::{Lane, NodeFilter, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 pub use question::{
     ExchangeId, ExchangeInfo, ExchangeResult, Fetched, Merged, Question, QuestionId, Response,

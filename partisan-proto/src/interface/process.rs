@@ -365,6 +365,7 @@ impl ProcessAct {
     /// The number of an [`Alias`](super::Alias) that this operation may create or remove. A driver
     /// that keeps its own table of names must then update the entry of that alias.
     #[must_use]
+    #[doc(hidden)]
     pub const fn aliased(&self) -> Option<u64> {
         match self {
             Self::Monitor { number, alias: Some(_), .. }
@@ -377,6 +378,7 @@ impl ProcessAct {
 
     /// Whether this operation creates an [`Alias`](super::Alias).
     #[must_use]
+    #[doc(hidden)]
     pub const fn begins_alias(&self) -> bool {
         matches!(self, Self::Alias { .. } | Self::Monitor { alias: Some(_), .. })
     }
@@ -384,6 +386,7 @@ impl ProcessAct {
     /// The node to which this operation sends a monitor, link or exit signal, if it is subject to
     /// backpressure. A monitor with an alias never waits, because later messages may use the alias.
     #[must_use]
+    #[doc(hidden)]
     pub const fn needs_room_at(&self) -> Option<NodeId> {
         match self {
             Self::Monitor { target, alias: None, .. } | Self::Exit { target, .. } => {
@@ -397,6 +400,7 @@ impl ProcessAct {
     /// The number of the monitor, call or timer that this operation cancels. No signal for it may
     /// follow.
     #[must_use]
+    #[doc(hidden)]
     pub const fn revokes(&self) -> Option<u64> {
         match self {
             Self::Demonitor { number }

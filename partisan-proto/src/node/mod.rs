@@ -507,6 +507,7 @@ impl Node {
     /// The signal that asks a process to exit during a graceful shutdown. `None` if the process
     /// does not trap exits.
     #[must_use]
+    #[doc(hidden)]
     pub fn shutdown_signal(&self, process: Serial) -> Option<Signal> {
         let signal = Signal::Exit { from: self.own_process(), reason: ExitReason::Shutdown };
         self.process(process)?.trap_exit.then_some(signal)
@@ -554,6 +555,7 @@ impl Node {
 
     /// The lanes on which requests or replies are queued under backpressure. A driver that bypasses
     /// the node must pause its messages on these lanes, or they would overtake the queued ones.
+    #[doc(hidden)]
     pub fn lanes_with_waiting_calls(&self) -> impl Iterator<Item = crate::types::ConnectionId> {
         let routes = self.optional.get().map(|parts| parts.calls.table.blocked_routes());
         routes.into_iter().flatten().map(|route| route.connection)

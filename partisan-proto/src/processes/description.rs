@@ -119,6 +119,7 @@ impl Description {
 
     /// Marks the process as a library process.
     #[must_use]
+    #[doc(hidden)]
     pub fn of_library(self) -> Self {
         Self { is_library: true, ..self }
     }
@@ -144,6 +145,7 @@ impl Description {
 
     /// Whether this is a library process.
     #[must_use]
+    #[doc(hidden)]
     pub const fn is_library(&self) -> bool {
         self.is_library
     }
@@ -151,6 +153,7 @@ impl Description {
     /// Classifies a payload of this process. Returns at least one meaning, and runs no application
     /// code's types.
     #[must_use]
+    #[doc(hidden)]
     pub fn meanings<'a>(&self, payload: Payload<'a>) -> Vec<Meaning<'a>> {
         let unpacked = self.unpack.map(|unpack| unpack(payload)).unwrap_or_default();
         if !unpacked.is_empty() {
@@ -200,6 +203,7 @@ impl<'a> Meaning<'a> {
     /// Classifies a message without knowing its receiver: as a publication, an offer to a group, a
     /// cast, a library message, or a plain message.
     #[must_use]
+    #[doc(hidden)]
     pub fn of_message(message: &'a [u8]) -> Self {
         if let Some(meaning) = crate::services::describe(message) {
             return meaning;

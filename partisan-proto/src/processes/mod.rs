@@ -85,7 +85,7 @@ pub(crate) mod envelope;
 pub(crate) mod names;
 pub(crate) mod offer;
 pub mod overview;
-mod process;
+pub(crate) mod process;
 mod report;
 pub(crate) mod retry;
 mod shutdown_report;

@@ -44,10 +44,7 @@
 //! Streams need no frame types of their own, because each call has exactly one outcome and stays on
 //! its lane.
 
-mod merging;
-
-#[doc(hidden)]
-pub use self::merging::{ChunkQueue, MalformedPiece, Splitter};
+pub(crate) mod merging;
 
 use alloc::collections::VecDeque;
 

@@ -7,16 +7,16 @@ mod depth;
 mod error;
 pub(crate) mod escape;
 mod exit_reason;
-mod fingerprint;
+pub(crate) mod fingerprint;
 mod id;
 pub(crate) mod limited;
 pub(crate) mod log;
 #[doc(hidden)]
-pub mod ordered;
+pub(crate) mod ordered;
 pub(crate) mod panics;
 pub(crate) mod placeholder;
 #[doc(hidden)]
-pub mod planted;
+pub(crate) mod planted;
 mod process;
 pub(crate) mod random;
 pub(crate) mod ranges;
@@ -27,7 +27,7 @@ pub(crate) mod rtt;
 mod self_describing;
 pub(crate) mod serialized;
 #[doc(hidden)]
-pub mod shared_map;
+pub(crate) mod shared_map;
 mod spec;
 pub(crate) mod sync;
 mod time;
@@ -43,10 +43,8 @@ pub use error::{
     TlsError,
 };
 pub use exit_reason::{ExitReason, MAX_REASON, ReasonBytes, ReasonText};
-pub(crate) use fingerprint::MISMATCH;
 pub use fingerprint::NotRead;
-#[doc(hidden)]
-pub use fingerprint::{Encoded, Fingerprint};
+pub(crate) use fingerprint::{Encoded, Fingerprint, MISMATCH};
 pub use id::{
     ChannelId, ChannelName, ClusterName, ConnectionId, Epoch, HandlerId, HandlerName, Incarnation,
     Instance, LabelId, LabelName, MessageId, NAME_LIMIT, NodeId, NodeName, ProcessName, Tag,

@@ -44,7 +44,7 @@
 //! such limit, rather than as `Bytes`.
 
 mod ages;
-mod app;
+pub(crate) mod app;
 mod batch;
 mod broadcast;
 mod call;
@@ -83,8 +83,8 @@ mod varint;
 #[doc(no_inline)]
 pub use crate::types::{Bounded, DecodeError, read_whole};
 pub(crate) use ages::AgeMessage;
-pub(crate) use app::encode_app_header;
-pub use app::{AppHeader, Destination, DestinationName, MAX_APP_HEADER};
+pub(crate) use app::{AppHeader, encode_app_header};
+pub use app::{Destination, DestinationName, MAX_APP_HEADER};
 pub(crate) use batch::{
     BatchBuilder, BatchCursor, FEATURE_BROADCAST_BATCHES, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES,
 };

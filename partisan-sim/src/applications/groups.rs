@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use partisan_proto::driver::host::Service;
+use partisan_proto::internals::types::ordered::OrderedSet;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Pending, Protocol, ServerProcess, ServerRef,
 };
@@ -12,7 +13,6 @@ use partisan_proto::processes::groups::{
     GROUP_SERVER, GroupCall, GroupChange, GroupReply, GroupServer,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::types::read_whole;
 use partisan_proto::{Duration, ExitReason, ProcessId, ProcessName, Signal};
 

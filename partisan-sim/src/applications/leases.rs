@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use partisan_proto::driver::host::Service;
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::processes::behaviour::Pending;
 use partisan_proto::processes::leases::{LeaseCall, LeaseOptions, LeaseReply, LeaseServer};
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Duration, ExitReason, Instant, NodeName, ProcessId, ProcessName, Signal};
 
 use super::{Application, broken, process_name};

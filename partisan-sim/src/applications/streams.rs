@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use partisan_proto::interface::Lane;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::streams::{
     Arrival, IncomingStream, MAX_PIECE, OutgoingStream, Piece, Progress, Receipt, StreamWindow,
     WINDOW, opening_header,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{Failure, ReplyTo, Target, read_whole, write_whole};
 use partisan_proto::{Duration, ExitReason, NodeId, ProcessId, ProcessName, Signal};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! Checks that up and down notifications strictly alternate, for each node and each channel.
 
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{Epoch, MAX_CHANNELS};
 use partisan_proto::{Action, ChannelId, Incarnation, NodeId, Notification};
 

@@ -1,7 +1,7 @@
 //! Checks that every message sent on a connection is delivered, unless the connection closes.
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::ConnectionId;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Command, Event, Instant};
 

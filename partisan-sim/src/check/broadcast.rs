@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use partisan_proto::config::{BroadcastConfig, ManagerConfig, StoreConfig};
 use partisan_proto::interface::{BroadcastTimer, Merged, Question, QuestionId, Response, Timer};
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{HandlerId, HandlerName, Instance, MessageId};
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{Action, Duration, Event, Instant, Node, NodeId};

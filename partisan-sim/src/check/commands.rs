@@ -1,7 +1,7 @@
 //! Every command gets exactly one reply.
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::Ticket;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Action, Instant};
 
 use super::{Checker, Violation, ViolationKind};

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::{Action, Duration, Instant};
 
 use super::{Checker, Violation, ViolationKind};

@@ -1,6 +1,6 @@
 //! Checks that correct nodes never report each other for protocol violations.
 
-use partisan_proto::types::ordered::OrderedSet;
+use partisan_proto::internals::types::ordered::OrderedSet;
 use partisan_proto::{Action, Notification};
 
 use super::{Checker, Violation, ViolationKind};

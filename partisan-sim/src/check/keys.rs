@@ -1,7 +1,7 @@
 //! Checks that an ordering key maps to one lane (invariant 10 in `ARCHITECTURE.md`).
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::ConnectionId;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, ChannelId};
 

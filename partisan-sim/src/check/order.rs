@@ -1,7 +1,7 @@
 //! Checks that messages with the same ordering key are delivered in FIFO order, at most once, and
 //! on their own channel.
 
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Action, ChannelId};
 
 use super::payloads::Stamp;

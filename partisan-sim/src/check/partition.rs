@@ -1,6 +1,6 @@
 //! Properties of injected partitions: see [`partisan_proto::messaging::partitions`].
 
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{Frame, PartitionId};
 use partisan_proto::{Action, Incarnation, Node, NodeId, Notification};
 

@@ -1,7 +1,7 @@
 //! Checks that nodes close their connections to unresponsive peers.
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::ConnectionId;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{ControlMessage, Frame};
 use partisan_proto::{Action, Instant};
 

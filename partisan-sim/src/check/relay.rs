@@ -2,8 +2,8 @@
 //! [`partisan_proto::messaging::relay`].
 
 use partisan_proto::interface::Delivery;
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::ConnectionId;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{Destination, Frame, RelayHeader, RelayId, RelayedFrame};
 use partisan_proto::{Action, Answer, Command, Event, NodeId, Notification};
 

@@ -1,7 +1,7 @@
 //! A removed node stays removed.
 
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::{Action, Duration, Incarnation, Instant, Node, NodeId, Notification};
 
 use super::{Checker, Violation, ViolationKind};

@@ -1,7 +1,7 @@
 //! Checks that nodes respect the backpressure of their connections.
 
+use partisan_proto::internals::types::ordered::OrderedSet;
 use partisan_proto::types::ConnectionId;
-use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Config};
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use partisan_proto::Instant;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 
 use super::choices::{Choice, perform};
 use super::machine::Machine;

@@ -1,6 +1,6 @@
 //! The graph of the neighbors of all nodes, as a plain adjacency structure.
 
-use partisan_proto::types::ordered::OrderedSet;
+use partisan_proto::internals::types::ordered::OrderedSet;
 
 use crate::draw::{Label, Stream};
 use crate::world::World;

@@ -1,6 +1,6 @@
 //! The active network faults: partitions, stalls, bandwidth limits, black holes and refusals.
 
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Duration, Instant};
 
 use super::addresses::Bandwidth;

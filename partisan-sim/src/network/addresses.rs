@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::Host;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Address, Duration};
 
 use super::{FIRST_PORT, Network};

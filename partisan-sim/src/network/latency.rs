@@ -3,7 +3,7 @@
 use std::fmt;
 
 use partisan_proto::Duration;
-use partisan_proto::config::duration_text;
+use partisan_proto::internals::config::duration_text;
 
 use crate::draw::{Label, draw, scale};
 

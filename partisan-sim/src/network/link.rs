@@ -9,14 +9,14 @@ use partisan_proto::{Address, Duration, Instant};
 
 /// A generational index into the network's connection table. It goes stale when its slot is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LinkRef {
+pub(crate) struct LinkRef {
     pub(super) slot: u32,
     pub(super) generation: u32,
 }
 
 /// One of the two ends of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub(crate) enum Side {
     /// The end that dialed.
     Dialler = 0,
     /// The end that accepted.
@@ -43,7 +43,7 @@ impl Side {
 /// A handle to a frame in flight: its slot in the network's frame slab.
 #[doc(alias = "frame handle")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Parcel(u32);
+pub(crate) struct Parcel(u32);
 
 /// A slab of the frames in flight.
 ///
@@ -75,7 +75,7 @@ impl FrameSlab {
 
 /// A scheduled event of a connection.
 #[derive(Debug)]
-pub enum Signal {
+pub(crate) enum Signal {
     /// A dial's first packet (TCP's SYN) reaches the address.
     #[doc(alias = "SYN")]
     Knock(LinkRef),

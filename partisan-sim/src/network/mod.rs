@@ -17,7 +17,7 @@ mod transit;
 pub use addresses::{Bandwidth, CLUSTER_NAME};
 pub(crate) use addresses::{address, cluster_address};
 pub use fault_injection::{Cut, Death};
-pub use link::{LinkRef, Parcel, Side, Signal};
+pub(crate) use link::{LinkRef, Side, Signal};
 
 use std::net::IpAddr;
 use std::sync::Arc;

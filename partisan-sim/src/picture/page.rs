@@ -1,7 +1,8 @@
 //! The HTML page of a report, and its parts.
 
 use partisan_proto::Duration;
-use partisan_proto::config::{ManagerConfig, StrategyConfig, duration_text};
+use partisan_proto::config::{ManagerConfig, StrategyConfig};
+use partisan_proto::internals::config::duration_text;
 use serde_json::Value;
 
 use super::STYLE;

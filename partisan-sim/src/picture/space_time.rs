@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::ConnectionId;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{ControlMessage, Frame};
 use partisan_proto::{Action, Instant};
 use svg::node::element::{Circle, Group, Polygon};

@@ -1,6 +1,6 @@
 //! Shrinks a failing run by dropping faults and operations while it still fails in the same way.
 
-use partisan_proto::types::ordered::OrderedSet;
+use partisan_proto::internals::types::ordered::OrderedSet;
 
 use crate::check::ViolationKind;
 use crate::run::Scenario;

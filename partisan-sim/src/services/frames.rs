@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_tokio::testing::{NetworkEvent, SimulatedNetwork};
 
 /// Returns a counter of all frames that are sent on `network` from now on.

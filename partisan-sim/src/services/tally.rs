@@ -1,6 +1,6 @@
 //! Counts the faults that a sweep injected, so that a passing sweep shows what it has tested.
 
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 
 /// The number of injected faults of each requested class, by its name.
 pub(super) type ClassCounts = OrderedMap<String, u64>;

@@ -36,6 +36,7 @@ impl World {
 
     /// Disables application faults: from now on every query gets a prompt, successful response.
     #[doc(alias = "disable application faults")]
+    #[doc(hidden)]
     pub const fn calm_applications(&mut self) {
         self.application_faults_disabled = true;
     }

@@ -49,7 +49,7 @@ impl World {
     /// The application under test, if there is one.
     #[doc(alias = "application under test")]
     #[must_use]
-    pub fn on_trial(&self) -> Option<&dyn Application> {
+    pub(crate) fn on_trial(&self) -> Option<&dyn Application> {
         self.application.as_deref()
     }
 

@@ -2,7 +2,7 @@
 //! tests plant.
 
 use partisan_proto::interface::Timer;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::wire::Destination;
 use partisan_proto::{Action, Duration, Instant, Outbox};
 

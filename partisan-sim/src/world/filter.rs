@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use partisan_proto::Duration;
-use partisan_proto::config::duration_text;
+use partisan_proto::internals::config::duration_text;
 
 /// Only the first faults get an excerpt. Shrinking rarely keeps more.
 const MAX_EXCERPTS: usize = 12;

@@ -31,7 +31,7 @@ mod script;
 mod step;
 pub mod store;
 mod tls;
-pub mod trace;
+pub(crate) mod trace;
 
 pub use application_under_test::Application;
 pub use checker::{Checker, Violation, ViolationKind};
@@ -57,8 +57,8 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use partisan_proto::driver::mailbox::Load;
 use partisan_proto::driver::process_host::Spawnable;
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::membership::Manager;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{CallError, ConfigError, HandlerId, Serial, Tag, Ticket};
 use partisan_proto::{
     Address, Config, Event, Instant, NodeId, NodeName, NodeOptions, Outbox, ProcessId, ProcessName,
@@ -71,7 +71,7 @@ use crate::world::queue::Queue;
 use crate::world::trace::Trace;
 
 /// The wall clock at the start of every run, in milliseconds since 1970.
-pub const FIRST_MILLISECOND: u64 = 1_700_000_000_000;
+pub(crate) const FIRST_MILLISECOND: u64 = 1_700_000_000_000;
 /// The maximum number of events at one instant of virtual time. More are reported as a livelock.
 const MAX_EVENTS_PER_INSTANT: u32 = 1_000_000;
 
@@ -120,7 +120,7 @@ impl Default for WorldOptions {
 /// A scheduled event in the queue of a [`World`].
 #[doc(alias = "scheduled event")]
 #[derive(Debug)]
-pub enum Happening {
+pub(crate) enum Happening {
     /// The wake-up that a node requested is due.
     Wake {
         /// The node.
@@ -386,6 +386,7 @@ impl World {
 
     /// The number of scheduled events.
     #[must_use]
+    #[doc(hidden)]
     pub const fn waiting(&self) -> usize {
         self.queue.len()
     }

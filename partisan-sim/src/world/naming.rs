@@ -1,7 +1,7 @@
 //! Replaces node IDs in a text with the readable names that a report uses.
 
 use partisan_proto::NodeId;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 
 /// The names of nodes, by the `Display` and `Debug` forms of their identifiers.
 #[derive(Debug)]

@@ -35,6 +35,7 @@ struct WorkList {
 impl World {
     /// Cancels all scheduled faults and workload operations.
     #[doc(alias = "cancel schedule")]
+    #[doc(hidden)]
     pub fn forget_plans(&mut self) {
         self.plans.faults.fill_with(|| None);
         for list in &mut self.plans.work {

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use partisan_proto::driver::mailbox::Load;
 use partisan_proto::driver::process_host::{HostCounters, HostOptions, ProcessHost};
 use partisan_proto::interface::SpawnOptions;
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::processes::Actor;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{Failure, Serial};
 use partisan_proto::{Duration, Instant, Node};
 

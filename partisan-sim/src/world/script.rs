@@ -365,7 +365,7 @@ impl World {
     /// node keeps retrying such a join.
     #[doc(alias = "unreachable contact")]
     #[must_use]
-    pub fn has_vain_join(&self, node: usize) -> bool {
+    pub(crate) fn has_vain_join(&self, node: usize) -> bool {
         let mut contacts = self.hosts[node].env.contacts.iter();
         contacts.any(|address| match *address == cluster_address() {
             true => !self.network.named().any(|other| other as usize != node),

@@ -7,7 +7,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use partisan_proto::config::{HandlerOptions, StoreConfig};
 use partisan_proto::interface::{ExchangeId, Fetched, Merged};
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{HandlerId, HandlerName};
 
 /// The name of the handler whose messages the simulated applications store.

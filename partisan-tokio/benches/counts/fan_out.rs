@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use partisan_proto::driver::services::Patterns;
+use partisan_proto::internals::services::Patterns;
 use partisan_proto::processes::topics::TopicName;
 use partisan_tokio::process::{Input, SpawnOptions};
 use partisan_tokio::{Node, Topic, TopicEvent, WhenFull};

@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use partisan_proto::driver::services::RunningTimeout;
+use partisan_proto::internals::services::RunningTimeout;
+use partisan_proto::internals::types::Encoded;
 use partisan_proto::processes::client::{Request, ServiceError};
 use partisan_proto::processes::groups::GroupServer;
-use partisan_proto::types::{CallError, Encoded, Failure, Target};
+use partisan_proto::types::{CallError, Failure, Target};
 use partisan_proto::{Duration, ProcessId};
 use tokio::task::{JoinSet, coop};
 

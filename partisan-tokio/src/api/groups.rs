@@ -11,13 +11,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::behaviour::{GenServer, ServerProcess, ServerRef};
 use partisan_proto::processes::client::{self, GlobalName, Request, ServiceError};
 use partisan_proto::processes::groups::{
     GROUP_SERVER, GroupChange, GroupCounts, GroupServer, MAX_JOINED, MAX_VALUE_BYTES, MAX_WAITING,
     MemberChange, ValueError,
 };
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CallError, Failure, NameError, Target, read_whole};
 use partisan_proto::{ProcessId, ProcessName};
 use serde::Serialize;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
-use partisan_proto::driver::services::{CallLanes, Locations, SharedLocations};
+use partisan_proto::internals::services::{CallLanes, Locations, SharedLocations};
 use partisan_proto::internals::types::NotWritten;
 use partisan_proto::processes::behaviour::{Engine, Messages, Protocol, ServerRef};
 use partisan_proto::processes::client::{self, ServiceError};

@@ -4,12 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::Solo;
 use partisan_proto::processes::behaviour::ServerProcess;
 use partisan_proto::processes::client::{Request, ServiceError, check_fan_out};
 use partisan_proto::processes::groups::GroupServer;
 use partisan_proto::processes::topics::{TopicCall, TopicName};
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CallError, read_whole, write_whole};
 use partisan_proto::{ChannelId, CommandError, NodeId, ProcessName};
 use serde::Serialize;

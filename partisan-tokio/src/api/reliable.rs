@@ -1,7 +1,7 @@
 //! Acknowledged messages, which are retransmitted until the receiver acknowledges them.
 
 use bytes::Bytes;
-use partisan_proto::driver::queues::Budget;
+use partisan_proto::internals::driver::Budget;
 use partisan_proto::types::LabelId;
 use partisan_proto::{Answer, Command, CommandError, SendReliable};
 use tokio::time::{Instant, timeout_at};

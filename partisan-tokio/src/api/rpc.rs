@@ -12,10 +12,11 @@ use futures_util::TryFutureExt;
 use partisan_proto::driver::built_in::{
     IS_ALIVE, PROCESS_INFO, PROCESSES, SPAWN, SpawnRequest, WHEREIS,
 };
-use partisan_proto::driver::call::SharedCallers;
 use partisan_proto::interface::{Call, Lane, ProcessAct, Server};
+use partisan_proto::internals::call::SharedCallers;
+use partisan_proto::internals::types::Encoded;
 use partisan_proto::processes::behaviour::supervisor::Place;
-use partisan_proto::types::{CallError, Encoded, Failure, RequestId, write_whole};
+use partisan_proto::types::{CallError, Failure, RequestId, write_whole};
 use partisan_proto::{CommandError, ExitReason, NodeId, ProcessId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

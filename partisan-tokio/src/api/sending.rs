@@ -9,13 +9,15 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::driver::fast_path::Fence;
 use partisan_proto::driver::host::Sender;
-use partisan_proto::driver::queues::{RecordFrame, Share};
+use partisan_proto::driver::queues::Share;
 use partisan_proto::interface::Lane;
+use partisan_proto::internals::driver::RecordFrame;
+use partisan_proto::internals::driver::fast_path::Fence;
 use partisan_proto::internals::types::{append, into_payload};
+use partisan_proto::internals::wire::AppHeader;
 use partisan_proto::types::{Target, write_whole};
-use partisan_proto::wire::{AppHeader, Destination};
+use partisan_proto::wire::Destination;
 use partisan_proto::{ChannelId, Command, CommandError, NodeId, NodeName};
 use serde::Serialize;
 use tokio::sync::oneshot;

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::sync::Weak;
 
-use partisan_proto::driver::host::is_service;
+use partisan_proto::internals::host::is_service;
 use partisan_proto::{NodeId, ProcessName};
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;

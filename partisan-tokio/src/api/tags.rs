@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use partisan_proto::NodeId;
 use partisan_proto::driver::built_in::{self, TAGS, Tags};
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{SpecError, Tag};
 
 use crate::api::Node;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use partisan_proto::Address;
-use partisan_proto::config::duration_text;
+use partisan_proto::internals::config::duration_text;
 use partisan_proto::types::ConfigError;
 use serde::{Deserialize, Serialize};
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use partisan_proto::config::duration_text;
 use partisan_proto::driver::host::PROCESS_GRACE;
 use partisan_proto::driver::mailbox::{Load, OVERFLOW_BYTES};
 use partisan_proto::driver::queues::{FLUSH_DEADLINE, QueueLimits};
 use partisan_proto::driver::stop::SHUTDOWN_GRACE;
+use partisan_proto::internals::config::duration_text;
 use partisan_proto::messaging::interposition::DELAYED_MESSAGES;
 use partisan_proto::types::ConfigError;
 use serde::{Deserialize, Serialize};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use partisan_proto::NodeName;
-use partisan_proto::config::duration_text;
+use partisan_proto::internals::config::duration_text;
+use partisan_proto::internals::types::ordered::OrderedSet;
 use partisan_proto::processes::leases::LeaseOptions;
-use partisan_proto::types::ordered::OrderedSet;
 use serde::{Deserialize, Deserializer};
 
 use crate::config::file::settings_error;

@@ -4,8 +4,8 @@
 //! a valid path, name or secret, and stored state may depend on it. So it is never rewritten. A
 //! `${...}` in one of the library's settings is an error, and the other forms get a warning.
 
-pub(crate) use partisan_proto::driver::security::unquoted;
-use partisan_proto::driver::security::{has_reference, is_placeholder};
+pub(crate) use partisan_proto::internals::config::security::unquoted;
+use partisan_proto::internals::config::security::{has_reference, is_placeholder};
 use toml::{Table, Value};
 
 use crate::config::file::settings_error;

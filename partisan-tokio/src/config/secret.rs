@@ -5,7 +5,7 @@ use std::path::Path;
 
 use partisan_proto::Address;
 use partisan_proto::config::Secret;
-use partisan_proto::driver::security::check_closed;
+use partisan_proto::internals::config::security::check_closed;
 use partisan_proto::types::{ConfigError, Host};
 
 use crate::config::file::settings_error;

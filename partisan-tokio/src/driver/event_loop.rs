@@ -21,12 +21,13 @@ use std::sync::atomic::Ordering;
 
 use partisan_proto::connections::PeerInfo;
 use partisan_proto::driver::mailbox::INBOX_GRACE;
-use partisan_proto::driver::queues::{Burst, Pace, TimedUsage};
+use partisan_proto::driver::queues::{Burst, Pace};
 use partisan_proto::interface::{ExchangeInfo, QuestionId, Response, TlsBinding};
+use partisan_proto::internals::driver::TimedUsage;
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::internals::wire::{BroadcastRun, ReliableRun};
 use partisan_proto::membership::{JoinInfo, Views};
 use partisan_proto::messaging::broadcast::BroadcastTree;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{
     CloseReason, ConfigError, ConnectionId, HandlerId, Instance, OpenError, Ticket,
 };

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use partisan_proto::driver::host::Sender;
 use partisan_proto::driver::queues::Receivers;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{ConnectionId, Serial, Ticket};
 use partisan_proto::wire::{Destination, Frame};
 use partisan_proto::{CommandError, Event, NodeId, Send};

@@ -12,12 +12,12 @@ use std::sync::{Arc, Weak};
 use std::task::Context;
 use std::time::Duration;
 
-use partisan_proto::driver::services::DirectDelivery;
+use partisan_proto::internals::services::DirectDelivery;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::description::Description;
 use partisan_proto::processes::overview::{Mailboxes, Overview, Receiver};
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::Serial;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ExitReason, Instant, ProcessId};
 
 use crate::driver::Driver;
@@ -264,7 +264,7 @@ impl Actor for Inspected {
         self.server.lock().next_awaited(from)
     }
 
-    fn workload(&self) -> Option<partisan_proto::driver::host::Workload> {
+    fn workload(&self) -> Option<partisan_proto::internals::host::Workload> {
         self.server.lock().workload()
     }
 

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use partisan_proto::driver::services::Downs;
 use partisan_proto::interface::{Delivery, DialError, LeaseStatus};
+use partisan_proto::internals::services::Downs;
 use partisan_proto::types::{CloseReason, ConnectionId, OpenError, Refusal};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Event, Notification};

@@ -1,18 +1,19 @@
 //! The fast path of a plain message, from the sender's thread into a connection's send queue.
 //!
 //! The thread picks a lane from the published routes, and encodes the message into that lane's
-//! queue. The event loop is not involved: see [`fast_path`](partisan_proto::driver::fast_path).
+//! queue. The event loop is not involved: see [`fast_path`](partisan_proto::internals::driver::fast_path).
 
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use partisan_proto::driver::fast_path::{LanePicker, SendPath};
 use partisan_proto::driver::queues::Share;
 use partisan_proto::interface::{Lane, Server};
-use partisan_proto::internals::wire::FRAME_PREFIX;
-use partisan_proto::types::{CallError, Encoded, Failure, HandlerId};
-use partisan_proto::wire::{AppHeader, Destination};
+use partisan_proto::internals::driver::fast_path::{LanePicker, SendPath};
+use partisan_proto::internals::types::Encoded;
+use partisan_proto::internals::wire::{AppHeader, FRAME_PREFIX};
+use partisan_proto::types::{CallError, Failure, HandlerId};
+use partisan_proto::wire::Destination;
 use partisan_proto::{ChannelId, CommandError, Instant, NodeId};
 use tokio::sync::OwnedMutexGuard;
 

@@ -8,7 +8,9 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock, Weak};
 
-use partisan_proto::driver::services::{Downs, Draft, OpenCalls};
+use partisan_proto::driver::services::OpenCalls;
+use partisan_proto::internals::services::{Downs, Draft};
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol,
@@ -17,7 +19,6 @@ use partisan_proto::processes::groups::GroupServer;
 use partisan_proto::processes::overview::Overview;
 use partisan_proto::processes::topics::{TopicName, TopicServer};
 use partisan_proto::types::ReplyTo;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ChannelId, Command, ExitReason, Instant, ProcessId, ProcessName};
 use tokio::sync::{mpsc, oneshot, watch};
 

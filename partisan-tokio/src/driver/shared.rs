@@ -12,10 +12,10 @@ use super::processes::stopping::ShutdownState;
 use arc_swap::ArcSwap;
 use partisan_proto::connections::Counters;
 use partisan_proto::driver::built_in::Tags;
-use partisan_proto::driver::host::{HostStatus, ReportLimit};
-use partisan_proto::driver::queues::HeldSenders;
 use partisan_proto::driver::readiness::Readiness;
-use partisan_proto::driver::services::{NodeNames, RttEstimator};
+use partisan_proto::internals::driver::HeldSenders;
+use partisan_proto::internals::host::{HostStatus, ReportLimit};
+use partisan_proto::internals::services::{NodeNames, RttEstimator};
 use partisan_proto::processes::Effect;
 use partisan_proto::processes::keyed::SharedLimits;
 use partisan_proto::types::{CloseReason, Instance, Serial};
@@ -119,7 +119,8 @@ pub(crate) struct DriverCounters {
     pub(crate) runtime_lags: AtomicU64,
     /// What the application's recorder has been given: the value of each counter.
     #[cfg(feature = "metrics")]
-    pub(crate) recorded: Mutex<partisan_proto::types::ordered::OrderedMap<metrics::Key, u64>>,
+    pub(crate) recorded:
+        Mutex<partisan_proto::internals::types::ordered::OrderedMap<metrics::Key, u64>>,
     /// Whether another node of this name had recorded metrics when this one first did.
     #[cfg(feature = "metrics")]
     pub(crate) has_recorded_predecessor: std::sync::OnceLock<bool>,

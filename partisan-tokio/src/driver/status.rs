@@ -3,8 +3,8 @@
 use partisan_proto::connections::PeerInfo;
 use partisan_proto::driver::readiness::{NotReady, Readiness};
 use partisan_proto::interface::LeaseStatus;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::messaging::broadcast::BroadcastFlow;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Instant, NodeId};
 
 /// A snapshot of the core's health.

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::ConnectionId;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ChannelId, NodeId};
 
 use crate::driver::connections::Connection;

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use partisan_proto::connections::ConnectionInfo;
 use partisan_proto::interface::{PeerRoutes, Routes};
-use partisan_proto::types::shared_map::SharedMap;
+use partisan_proto::internals::types::shared_map::SharedMap;
 use partisan_proto::types::{ConnectionId, Instance};
 use partisan_proto::wire::PartitionId;
 use partisan_proto::{ChannelId, Member, NodeId, NodeSpec};

@@ -15,7 +15,7 @@ use partisan_proto::erlang::{
     Action, Answer, Command, CommandError, Delivery, Event, MailboxLoad, Message, MonitorId, Node,
     Notification, Outbox,
 };
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{CloseReason, ConnectionId, Instant, OpenError, Ticket};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};

@@ -4,7 +4,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use partisan_proto::driver::readiness::NotReady;
-use partisan_proto::interface::{LeaseStatus, advice_for_write};
+use partisan_proto::interface::LeaseStatus;
+use partisan_proto::internals::interface::advice_for_write;
 use partisan_proto::processes::behaviour::supervisor::FailedSupervisor;
 use thiserror::Error;
 

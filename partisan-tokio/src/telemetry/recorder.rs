@@ -4,7 +4,7 @@
 //! predecessor there.
 
 use metrics::{Key, Label, Level, Metadata, describe_counter, describe_gauge, with_recorder};
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use tokio::time::Instant;
 
 use super::metrics::{Kind, Labels, Metric, histograms, metrics as metrics_of};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::behaviour::supervisor::FailedSupervisor;
 use partisan_proto::processes::overview::{Mailboxes, Total};
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ChannelId, ChannelName, Config, NodeId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;

@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
 use futures_util::future::CatchUnwind;
-pub(crate) use partisan_proto::driver::host::{caught, panic_text};
+pub(crate) use partisan_proto::internals::host::{caught, panic_text};
 use tracing::Span;
 
 /// The payload of a panic.

@@ -1,7 +1,7 @@
 //! Replays the committed fuzz corpus: every input in the long tier, and a sample in the quick tier.
 
 use partisan_fuzz::corpus;
-use partisan_proto::types::planted::Bug;
+use partisan_proto::internals::types::planted::Bug;
 use partisan_sim::tier;
 
 #[test]

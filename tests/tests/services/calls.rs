@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::types::planted::Bug;
+use partisan_proto::internals::types::planted::Bug;
 use partisan_proto::types::{Failure, ReplyTo, write_whole};
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::services::{Simulation, Sweep};

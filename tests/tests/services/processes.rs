@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use partisan_proto::driver::host::CRASH_GRACE;
 use partisan_proto::interface::{AliasUntil, MonitorOptions};
+use partisan_proto::internals::host::CRASH_GRACE;
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_tokio::ExitReason;

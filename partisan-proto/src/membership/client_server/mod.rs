@@ -64,7 +64,8 @@ mod serve;
 #[cfg(test)]
 mod tests;
 
-pub use roles::{Acceptance, Role, acceptance};
+pub use roles::Role;
+pub(crate) use roles::{Acceptance, acceptance};
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

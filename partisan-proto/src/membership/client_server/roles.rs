@@ -29,7 +29,7 @@ impl Role {
 
 /// What happens to a connection between two roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Acceptance {
+pub(crate) enum Acceptance {
     /// It is accepted.
     Accept,
     /// It is closed after one side has sent the list of servers to join instead.
@@ -46,7 +46,7 @@ pub enum Acceptance {
 /// | client | accept | refer | refuse |
 /// | other | refuse | refuse | refuse |
 #[must_use]
-pub const fn acceptance(ours: Role, theirs: Role) -> Acceptance {
+pub(crate) const fn acceptance(ours: Role, theirs: Role) -> Acceptance {
     match (ours, theirs) {
         (Role::Server, Role::Server | Role::Client) | (Role::Client, Role::Server) => {
             Acceptance::Accept

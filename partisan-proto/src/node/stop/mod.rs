@@ -174,7 +174,7 @@ impl Stop {
         }
     }
 
-    /// What the driver passes to [`HostStatus::set_handover_limits`](crate::driver::host::HostStatus) before the handover.
+    /// What the driver passes to [`HostStatus::set_handover_limits`](crate::internals::host::HostStatus) before the handover.
     #[must_use]
     pub fn handover_limits(&self) -> HandoverLimits {
         self.schedule.handover_limits()

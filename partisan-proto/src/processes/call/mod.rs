@@ -108,47 +108,41 @@
 //! [`CallError::NoConnection`]: crate::types::CallError::NoConnection
 
 mod backlog;
-mod callers;
+pub(crate) mod callers;
 mod chunks;
 mod class;
 mod counters;
 mod ended;
-mod fingerprints;
-mod followers;
-mod functions;
+pub(crate) mod fingerprints;
+pub(crate) mod followers;
+pub(crate) mod functions;
 mod go_away;
 mod missed;
 mod open;
 mod pacer;
 mod parked;
-mod queue;
-mod rules;
+pub(crate) mod queue;
+pub(crate) mod rules;
 mod selection;
-mod slot;
+pub(crate) mod slot;
 mod spread;
 mod standing;
-mod table;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
-mod trace;
+pub(crate) mod trace;
 mod wait;
 
 use alloc::vec::Vec;
 use core::ops::DerefMut;
 
-pub(crate) use self::callers::Callers;
-pub use self::callers::{RequestMetadata, SharedCallers};
+pub(crate) use self::callers::{Callers, RequestMetadata, SharedCallers};
 pub(crate) use self::ended::{ask_which_ended, read_ended};
-pub(crate) use self::fingerprints::Fingerprints;
-pub use self::fingerprints::SharedAnswers;
-pub use self::followers::follower_bytes;
-pub use self::functions::{CastAdmission, FunctionLimit, FunctionPermit};
-pub(crate) use self::queue::Take;
-pub use self::queue::{Serving, Turn};
-pub use self::rules::Calls;
-pub use self::slot::CallSlot;
-pub use self::table::CallTable;
-pub use self::trace::HandlerObserver;
+pub(crate) use self::fingerprints::{Fingerprints, SharedAnswers};
+pub(crate) use self::queue::{Serving, Take, Turn};
+pub(crate) use self::rules::Calls;
+pub(crate) use self::table::CallTable;
+pub(crate) use self::trace::HandlerObserver;
 pub use crate::interface::call_counters::{CallCounters, ServerKind};
 use crate::interface::{Lane, Request};
 use crate::types::{

@@ -50,45 +50,49 @@
 //! One for an unreachable node is dropped and counted in `casts_lost`.
 
 mod deaths;
-mod directory;
-mod dispatch;
-mod input;
+pub(crate) mod directory;
+pub(crate) mod dispatch;
+pub(crate) mod input;
 mod notice;
-mod output;
-mod queue;
-mod report_limit;
+pub(crate) mod output;
+pub(crate) mod queue;
+pub(crate) mod report_limit;
 mod retries;
-mod runner;
+pub(crate) mod runner;
 mod sender;
-mod signal_index;
+pub(crate) mod signal_index;
 #[cfg(test)]
 mod tests;
 
-pub use crate::types::panics::{Catch, catch_as_failure, catch_panic, caught, panic_text};
+pub use crate::types::panics::Catch;
+pub(crate) use crate::types::panics::{catch_as_failure, catch_panic, caught};
 pub(crate) use deaths::{is_death_report, report_death};
-pub use directory::{Directory, NameRefused};
-pub use dispatch::{Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Scope};
-pub use input::{Queued, urgent_signal};
+pub(crate) use directory::Directory;
+pub use directory::NameRefused;
+#[cfg(test)]
+pub(crate) use dispatch::Scope;
+pub(crate) use dispatch::{Asked, Attempt, Dispatcher, EffectDriver, Obstacle};
+pub(crate) use input::{Queued, urgent_signal};
 pub(crate) use notice::{Handover, Notice};
-pub use output::{
-    CRASH_GRACE, Due, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, OUTPUT_MAX, OUTPUT_PAUSE, Output,
-};
-pub use queue::Place;
-pub use report_limit::ReportLimit;
-pub use runner::{Intake, MAX_RUN_COPIES, Runner, Step};
+pub use output::OUTPUT_MAX;
+#[cfg(test)]
+pub(crate) use output::{CRASH_GRACE, OUTPUT_PAUSE};
+pub(crate) use output::{Due, OUTPUT_BYTES_MAX, Output};
+pub(crate) use queue::Place;
+pub(crate) use report_limit::ReportLimit;
+#[cfg(test)]
+pub(crate) use runner::MAX_RUN_COPIES;
+pub(crate) use runner::{Intake, Runner, Step};
 pub use sender::Sender;
-pub use signal_index::SignalIndex;
+pub(crate) use signal_index::SignalIndex;
 
-pub use crate::interface::declaration::is_service;
+pub(crate) use crate::interface::declaration::is_service;
 pub use crate::processes::process::SESSION_TAG;
-#[doc(hidden)]
-pub use crate::processes::process::host_status::HostStatus;
-#[doc(hidden)]
-pub use crate::processes::process::schedule::ExitFlag;
+pub(crate) use crate::processes::process::host_status::HostStatus;
 pub(crate) use crate::processes::process::schedule::Pacing;
-pub use crate::processes::process::stopping::{
-    Activity, HandoverLimits, PROCESS_GRACE, ProcessKind, Role, Workload,
+pub use crate::processes::process::stopping::PROCESS_GRACE;
+pub(crate) use crate::processes::process::stopping::{
+    Activity, HANDOVER_GRACE, HandoverLimits, ProcessKind, QUEUED_STOP, Role, Workload,
 };
-pub(crate) use crate::processes::process::stopping::{HANDOVER_GRACE, QUEUED_STOP};
 pub use crate::processes::shutdown_report::ShutdownReport;
 pub use crate::services::startup::Service;

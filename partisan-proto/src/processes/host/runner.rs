@@ -570,6 +570,7 @@ fn notify_panic(
 impl Effect {
     /// The effect that terminates a process whose [`Effect::Register`] has failed with this error.
     #[must_use]
+    #[doc(hidden)]
     pub fn name_refused(error: &dyn fmt::Display) -> Self {
         Self::End(ExitReason::from_text(&error.to_string()))
     }

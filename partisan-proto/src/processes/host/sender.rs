@@ -10,6 +10,7 @@ impl Sender {
     /// Whether the node may queue this message. A driver that finds no session on its fast path
     /// then passes the message to the node instead of refusing it.
     #[must_use]
+    #[doc(hidden)]
     pub fn may_queue(self, routes: &Routes, send: &Send) -> bool {
         let Send { to, relay, destination, payload, .. } = send;
         let is_of_library = || {

@@ -40,8 +40,8 @@
 mod admission;
 mod arrival;
 mod flow;
-mod offerers;
-mod revoked;
+pub(crate) mod offerers;
+pub(crate) mod revoked;
 mod subscription;
 #[cfg(test)]
 mod tests;
@@ -50,7 +50,6 @@ pub(crate) use admission::MAX_DETACHED_BYTES;
 pub use admission::{Admission, INBOX_GRACE, Load, PATIENCE, Patience};
 pub use arrival::{Arrival, Sender};
 pub use flow::{ENTRY_BYTES, FlowControl, OVERFLOW_BYTES, SharedFlow};
-#[doc(hidden)]
-pub use offerers::Offerers;
-pub use revoked::Revoked;
+pub(crate) use offerers::Offerers;
+pub(crate) use revoked::Revoked;
 pub use subscription::{Next, Subscription};

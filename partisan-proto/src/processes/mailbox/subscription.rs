@@ -133,6 +133,7 @@ impl Subscription {
     /// Like [`Subscription::pop`], but without an allocation for each message of a batch. `Err` is the
     /// size of a gap.
     #[inline]
+    #[doc(hidden)]
     pub fn pop_owned(
         &mut self,
         flow: &mut impl SharedFlow,

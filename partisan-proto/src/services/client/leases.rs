@@ -116,6 +116,7 @@ impl Lease {
 
     /// How often a holder that waits for a renewal should [refresh](Lease::refresh); for drivers.
     #[must_use]
+    #[doc(hidden)]
     pub fn refresh_pause(&self) -> Duration {
         self.times.working / 32
     }

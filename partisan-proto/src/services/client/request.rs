@@ -191,6 +191,7 @@ impl<T> Request<T> {
 
     /// Whether the request is for the group server, so that [`Request::read_from`] is worth trying.
     #[must_use]
+    #[doc(hidden)]
     pub const fn is_about_groups(&self) -> bool {
         matches!(self.call, Ok(Call::Group(_) | Call::Member(_)))
     }

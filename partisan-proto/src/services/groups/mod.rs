@@ -251,8 +251,8 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use crate::interface::declaration::services::groups::NEWS_HANDLER;
-pub use crate::interface::declaration::services::groups::{GROUP_HANDLER, GROUP_SERVER, NAME_LOST};
+pub(crate) use crate::interface::declaration::services::groups::{GROUP_HANDLER, NEWS_HANDLER};
+pub use crate::interface::declaration::services::groups::{GROUP_SERVER, NAME_LOST};
 use crate::processes::names::Namespace;
 use crate::types::{Incarnation, NodeId, ProcessId, ProcessName, Serial};
 

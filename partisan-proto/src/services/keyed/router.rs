@@ -149,6 +149,7 @@ impl KeyRouter {
     /// ready. The router polls it, so it must return quickly.
     #[must_use]
     #[doc(alias = "readiness")]
+    #[doc(hidden)]
     pub fn standby_until(mut self, has_started: impl Fn() -> bool + Send + 'static) -> Self {
         self.standby = Standby::until(Box::new(has_started));
         self
@@ -158,6 +159,7 @@ impl KeyRouter {
     /// before it spawns a router. Outside a full mesh, that server reports which hosts have died. Without it
     /// a router finds out only by dialing them, so failover takes longer.
     #[must_use]
+    #[doc(hidden)]
     pub fn needs_groups(config: &Config) -> bool {
         config.on_demand.enabled && !config.manager.is_full_mesh()
     }

@@ -3,11 +3,11 @@
 use std::marker::PhantomData;
 
 use partisan_proto::interface::NodeFilter;
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, PendingCalls, Protocol, ServerRef,
 };
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Duration, ExitReason, Instant, NodeId, ProcessId, Signal};
 use serde::{Deserialize, Serialize};
 

@@ -3,9 +3,9 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::processes::Input;
 use partisan_proto::processes::behaviour::{AnswerError, ServerProcess};
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Duration, NodeId, ProcessId};
 
 use super::activation::{Grain, Task};

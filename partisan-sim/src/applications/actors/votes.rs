@@ -1,6 +1,6 @@
 //! The votes of one node: which silo may serve which slot, and until when.
 
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::{Duration, Instant, ProcessId};
 
 /// A shard of the identifier space. One node at a time serves a slot.

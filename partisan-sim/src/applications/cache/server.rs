@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     AnswerError, AsyncContext, AsyncServer, CallResult, Caller, GenServer, Never, Next, Protocol,
@@ -9,7 +10,6 @@ use partisan_proto::processes::behaviour::{
 };
 use partisan_proto::processes::groups::{GroupCall, GroupReply, GroupServer};
 use partisan_proto::types::HandlerId;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Broadcast, Duration, ExitReason, Instant, ProcessId, ProcessName};
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use partisan_proto::driver::host::Service;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::behaviour::AsyncServerProcess;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Config, Duration, Instant};
 
 use super::{Cache, CacheCall, CacheReply, Database, MAX_AGE, server_name};

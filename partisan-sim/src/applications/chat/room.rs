@@ -1,11 +1,11 @@
 //! The replica of the room on one node.
 
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Next, PendingCalls, Protocol, ServerRef, StoreAnswer,
     StoreQuestion,
 };
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{HandlerId, read_whole};
 use partisan_proto::{Broadcast, Duration, ProcessId, Signal};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! One replica of the whole store, and the anti-entropy exchange between two replicas.
 
 use partisan_proto::ProcessId;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use serde::{Deserialize, Serialize};
 
 use super::object::{Context, Dot, Object};

@@ -1,11 +1,11 @@
 //! The store's server on one node. It owns a replica, broadcasts writes, and runs anti-entropy.
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Next, PendingCalls, Protocol, ServerRef, StoreAnswer,
     StoreQuestion,
 };
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{HandlerId, Instance, read_whole};
 use partisan_proto::{Broadcast, Duration, ProcessId, Signal};
 use serde::{Deserialize, Serialize};

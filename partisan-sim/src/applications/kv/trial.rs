@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::behaviour::{AnswerError, ServerProcess};
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Config, Duration, ProcessId};
 
 use super::object::{Context, Dot, Object};

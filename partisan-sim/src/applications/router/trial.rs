@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::processes::behaviour::{AnswerError, ServerProcess};
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Action, Config, Duration, NodeId, Notification, ProcessId};
 
 use super::listener::{Heard, Listener};

@@ -8,8 +8,9 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use partisan_proto::Duration;
 use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StaticConfig,
-    StrategyConfig, XBotConfig, duration_text,
+    StrategyConfig, XBotConfig,
 };
+use partisan_proto::internals::config::duration_text;
 use partisan_sim::draw::Label;
 use partisan_sim::internals::draw::draw;
 use partisan_sim::internals::paper::Paper;

@@ -1,7 +1,7 @@
 //! Reliable messages arrive at most once, are acknowledged only after their delivery, and do not
 //! expire early.
 
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{Instance, Ticket};
 use partisan_proto::{Action, Answer, Command, CommandError, Event, Instant, NodeId};
 

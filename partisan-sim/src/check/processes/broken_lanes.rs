@@ -4,8 +4,8 @@
 //! library's monitors. The tests named `broken_lanes` check those rules.
 
 use partisan_proto::driver::queues::is_unreported_message;
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::ConnectionId;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, ChannelId, ExitReason, NodeId, Notification, ProcessId, Signal};
 

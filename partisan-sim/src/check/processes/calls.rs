@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use partisan_proto::interface::{Lane, ProcessAct, Request, Servant, Server};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::processes::Input;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId, Serial, Target};
 use partisan_proto::{
     Action, CommandError, Duration, Event, ExitReason, Incarnation, Instant, NodeId, ProcessId,

@@ -1,6 +1,6 @@
 //! Checks causal delivery against vector clocks that cover every incarnation of every node.
 
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{Instance, Ticket};
 use partisan_proto::{Action, Answer, Command, Event, Instant, Node, NodeId};
 

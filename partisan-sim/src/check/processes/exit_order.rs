@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use partisan_proto::interface::{Lane, ProcessAct};
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{ConnectionId, Reference};
 use partisan_proto::wire::{ControlMessage, Frame, ProcessAt, ProcessMessage, TargetAt};
 use partisan_proto::{

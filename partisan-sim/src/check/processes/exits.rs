@@ -2,7 +2,7 @@
 //! `exit/2`), a lost session, or a lane that may have lost a message.
 
 use partisan_proto::interface::ProcessAct;
-use partisan_proto::types::ordered::OrderedSet;
+use partisan_proto::internals::types::ordered::OrderedSet;
 use partisan_proto::types::{Serial, Target};
 use partisan_proto::{Action, Event, ExitReason, ProcessId, Signal};
 

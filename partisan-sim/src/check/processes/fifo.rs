@@ -7,7 +7,7 @@
 use std::cmp::Ordering;
 
 use partisan_proto::interface::ProcessAct;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{MonitorId, Reference, Target};
 use partisan_proto::{Action, Event, ExitReason, Incarnation, NodeId, ProcessId, Signal};
 

@@ -1,7 +1,7 @@
 //! Records which connections were lost or overloaded, and when.
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::ConnectionId;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Action, NodeId};
 
 use super::id;

@@ -37,7 +37,7 @@ use std::cell::{Ref, RefCell};
 use std::rc::Rc;
 
 use partisan_proto::interface::ProcessAct;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{ConnectionId, Serial, Target, Ticket};
 use partisan_proto::{
     Action, Command, Event, ExitReason, Incarnation, Node, NodeId, Notification, ProcessId, Signal,

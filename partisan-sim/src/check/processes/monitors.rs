@@ -1,8 +1,8 @@
 //! Checks that every monitor fires exactly once, with the correct reason.
 
 use partisan_proto::interface::{Lane, ProcessAct};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::processes::Input;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{MonitorId, Reference, Serial, Target, Ticket};
 use partisan_proto::{Action, ChannelId, Command, Event, ExitReason, NodeId, ProcessId, Signal};
 

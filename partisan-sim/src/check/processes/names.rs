@@ -1,7 +1,7 @@
 //! Records which process had which registered name, and when a name was free.
 
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::Ticket;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Command, Event, NodeId, ProcessId, ProcessName};
 
 use super::{id, local};

@@ -1,7 +1,7 @@
 //! Checks the `NodeUp` and `NodeDown` signals that subscribed processes receive.
 
 use partisan_proto::interface::ProcessAct;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{Instance, Serial};
 use partisan_proto::{Action, Event, ExitReason, NodeId, Signal};
 

@@ -1,8 +1,8 @@
 //! Checks FIFO delivery of ordered reliable messages.
 
 use partisan_proto::Action;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::Instance;
-use partisan_proto::types::ordered::OrderedMap;
 
 use super::said::{Parcel, Said};
 use crate::check::{Checker, Violation, ViolationKind};

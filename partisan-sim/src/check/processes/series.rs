@@ -1,7 +1,7 @@
 //! Distinguishes new signals from those that a node retransmits after a lane has closed.
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::ConnectionId;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::ProcessMessage;
 
 /// Tracks the sequence numbers of signals. The signals on a lane form a *series*, in which they are

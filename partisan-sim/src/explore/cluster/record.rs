@@ -1,7 +1,7 @@
 //! Records what an explored node reports to its application, and checks invariants on it.
 
 use partisan_proto::driver::process_host::HOST_TICKET;
-use partisan_proto::types::ordered::OrderedSet;
+use partisan_proto::internals::types::ordered::OrderedSet;
 use partisan_proto::{Action, Answer, Node, NodeId, Notification, Signal};
 
 use super::packet::Packet;

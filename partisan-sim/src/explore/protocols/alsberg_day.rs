@@ -2,7 +2,7 @@
 //! Erlang's Partisan.
 
 use partisan_proto::Duration;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 
 use crate::explore::linearizable::{Access, Operation, is_linearizable};
 use crate::explore::{Machine, Nodes, Output};

@@ -1,7 +1,7 @@
 //! Two-phase commit (Lampson and Sturgis 1979), as in the tests of Erlang's Partisan.
 
 use partisan_proto::Duration;
-use partisan_proto::types::ordered::OrderedSet;
+use partisan_proto::internals::types::ordered::OrderedSet;
 
 use super::check_atomicity;
 use crate::explore::{Machine, Nodes, Output};

@@ -3,9 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::internals::wire::{OnDemandMessage, PlumtreeMessage};
 use partisan_proto::processes::groups::GROUP_SERVER;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{self, ControlMessage, Frame};
 
 use crate::network::rules::Verdict;

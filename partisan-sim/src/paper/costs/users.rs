@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use partisan_proto::driver::host::Service;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::groups::{GroupServer, MemberReply, MemberRequest, Value};
 use partisan_proto::processes::topics::{TopicCall, TopicEvent, TopicName, TopicServer, WhenFull};
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ChannelId, Duration, ProcessId, ProcessName};
 
 use crate::world::World;

@@ -128,7 +128,7 @@ impl World {
     /// Among messages without a label, those with an odd key request FIFO order, and one in three
     /// is sent twice with the same ID to exercise deduplication.
     #[doc(alias = "send_reliable")]
-    pub fn send_parcel(
+    pub(crate) fn send_parcel(
         &mut self,
         (from, to): (usize, usize),
         (channel, key): (ChannelId, Option<u64>),

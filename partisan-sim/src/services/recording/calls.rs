@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::NodeId;
 use partisan_proto::interface::{Request, Servant};
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::description::Payload;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CallError, Failure, ReplyTo};
 use partisan_proto::wire::ServerAt;
 

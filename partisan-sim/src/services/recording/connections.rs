@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use partisan_proto::NodeId;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::wire::{self, Decoded, Frame};
 
 /// The maximum length of a frame that is decoded, in bytes.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::NodeId;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_tokio::testing::{Disturbance, NodeActivity};
 
 use super::{Event, EventKind, Recording};

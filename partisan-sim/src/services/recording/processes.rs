@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 
 use partisan_proto::config::BroadcastConfig;
-use partisan_proto::driver::host::{Service, is_service};
+use partisan_proto::driver::host::Service;
+use partisan_proto::internals::host::is_service;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::Actor;
 use partisan_proto::processes::description::Description;
-use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{HandlerId, HandlerName, Serial};
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
 use partisan_proto::{Config, ExitReason, Incarnation, NodeId, ProcessId, ProcessName};

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use partisan_proto::Instant as SimulatedInstant;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_tokio::{NodeId, NodeName};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};

@@ -8,12 +8,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::driver::services::nested_request;
 use partisan_proto::interface::Lane;
+use partisan_proto::internals::services::nested_request;
+use partisan_proto::internals::types::Encoded;
 use partisan_proto::processes::behaviour::{
     Caller, Messages, Protocol, ServerRef, StateBytes, Status, SystemRequest, Term,
 };
-use partisan_proto::types::{Encoded, Target, write_whole};
+use partisan_proto::types::{Target, write_whole};
 use partisan_proto::wire::{Destination, ProcessAt};
 use partisan_proto::{ChannelId, CommandError, ExitReason, ProcessId};
 use serde::Serialize;

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::interface::{Call, Server};
-use partisan_proto::types::{CallError, Encoded, RequestId};
+use partisan_proto::internals::types::Encoded;
+use partisan_proto::types::{CallError, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -4,11 +4,11 @@ use std::any::type_name;
 use std::fmt;
 use std::time::Duration;
 
-use partisan_proto::driver::services::AnyCall;
+use partisan_proto::internals::services::AnyCall;
+use partisan_proto::internals::types::Encoded;
 use partisan_proto::processes::behaviour::Protocol;
 use partisan_proto::processes::client;
 use partisan_proto::types::CallError;
-use partisan_proto::types::Encoded;
 use partisan_proto::{ChannelId, CommandError};
 
 use super::Group;

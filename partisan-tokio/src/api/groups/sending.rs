@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use partisan_proto::driver::services::{Fanout, OFFER_PATIENCE, RECHECK, Recipient};
+use partisan_proto::driver::services::Recipient;
+use partisan_proto::internals::services::{Fanout, OFFER_PATIENCE, RECHECK};
 use partisan_proto::processes::groups::SendOutcome;
 use partisan_proto::types::{CallError, write_whole};
 use partisan_proto::wire::Destination;

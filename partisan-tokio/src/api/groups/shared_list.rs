@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use partisan_proto::ProcessId;
 use partisan_proto::Signal;
+use partisan_proto::internals::types::ordered::OrderedSet;
 use partisan_proto::processes::client;
 use partisan_proto::processes::groups::{GroupServer, MemberChange};
-use partisan_proto::types::ordered::OrderedSet;
 use tokio::sync::{oneshot, watch};
 use tokio::task::coop;
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use partisan_proto::driver::host::{
+use partisan_proto::internals::host::{
     Dispatcher, Intake, MAX_RUN_COPIES, ProcessKind, Runner, Scope, Step, catch_panic, caught,
     is_service,
 };

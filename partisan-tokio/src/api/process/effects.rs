@@ -7,13 +7,13 @@ use std::task::Poll;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use partisan_proto::driver::host::{
-    Attempt, EffectDriver, Obstacle, Output, Place, Sender, caught,
-};
+use partisan_proto::driver::host::Sender;
 use partisan_proto::interface::{self, Broadcast, Lane, ProcessAct};
+use partisan_proto::internals::host::{Attempt, EffectDriver, Obstacle, Output, Place, caught};
+use partisan_proto::internals::types::Encoded;
 use partisan_proto::processes::behaviour::Report;
 use partisan_proto::processes::{Actor, Effect};
-use partisan_proto::types::{Encoded, RequestId, Serial};
+use partisan_proto::types::{RequestId, Serial};
 use partisan_proto::wire::Destination;
 use partisan_proto::{CommandError, ExitReason, Instant, NodeId, ProcessName, Signal};
 

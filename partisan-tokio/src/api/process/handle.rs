@@ -7,10 +7,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::driver::call::{ServerKind, Serving};
-use partisan_proto::driver::host::{Sender, SignalIndex};
-use partisan_proto::driver::mailbox::Revoked;
+use partisan_proto::driver::call::ServerKind;
+use partisan_proto::driver::host::Sender;
 use partisan_proto::interface::{Alias, Lane, MonitorOptions, NodeFilter, ProcessAct, Server};
+use partisan_proto::internals::call::Serving;
+use partisan_proto::internals::host::SignalIndex;
+use partisan_proto::internals::mailbox::Revoked;
 use partisan_proto::processes::Actor;
 use partisan_proto::types::{Failure, Target, TimerId, write_whole};
 use partisan_proto::{Answer, Command, ExitReason, NodeId, ProcessId, ProcessName, Signal};

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::Signal;
-use partisan_proto::driver::call::SharedCallers;
-use partisan_proto::types::{Encoded, Failure, Fingerprint, ReplyTo, TraceParent};
+use partisan_proto::internals::call::SharedCallers;
+use partisan_proto::internals::types::{Encoded, Fingerprint};
+use partisan_proto::types::{Failure, ReplyTo, TraceParent};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -13,9 +13,10 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
+use partisan_proto::internals::streams::{MalformedPiece, Splitter};
 use partisan_proto::processes::description::Description;
 use partisan_proto::processes::streams::{
-    Arrival, IncomingStream, MalformedPiece, Receipt, Splitter, StreamWindow, opening_header,
+    Arrival, IncomingStream, Receipt, StreamWindow, opening_header,
 };
 use partisan_proto::processes::{self, Actor, ActorContext};
 use partisan_proto::types::{Failure, ReplyTo, read_whole};

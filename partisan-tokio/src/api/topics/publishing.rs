@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use partisan_proto::driver::services::{CopyWay, Dispatch, Draft, WaitingCopy};
+use partisan_proto::internals::services::{CopyWay, Dispatch, Draft, WaitingCopy};
+use partisan_proto::internals::wire::AppHeader;
 use partisan_proto::processes::topics::{TOPIC_SERVER, TopicName, TopicServer};
-use partisan_proto::wire::{AppHeader, Destination};
+use partisan_proto::wire::Destination;
 use partisan_proto::{ChannelId, NodeId, ProcessId};
 use tokio::time::{sleep, timeout};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
-use partisan_proto::config::duration_text;
+use partisan_proto::internals::config::duration_text;
 use partisan_tokio::NodeName;
 use partisan_tokio::membership::{Address, Tag};
 use partisan_tokio::program::requests::{LogLevel, State};

@@ -13,7 +13,7 @@ use partisan_proto::config::BroadcastConfig;
 use partisan_proto::interface::{
     ExchangeId, ExchangeResult, Fetched, Merged, Question, QuestionId, Response,
 };
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{HandlerId, Instance, MessageId};
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{Event, NodeSpec};

@@ -14,7 +14,7 @@ use futures_util::Stream;
 use partisan_proto::config::BroadcastConfig;
 use partisan_proto::driver::mailbox::{Load, Subscription};
 use partisan_proto::driver::queues::SubscriberState;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{HandlerId, HandlerName, MessageId};
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{Instant, NodeId};

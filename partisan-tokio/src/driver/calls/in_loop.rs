@@ -3,10 +3,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use partisan_proto::driver::call::{CallRoute, Calls, Deadline};
-use partisan_proto::driver::fast_path::is_of_call;
+use partisan_proto::driver::call::{CallRoute, Deadline};
 use partisan_proto::interface::{Call, ProcessAct};
-use partisan_proto::types::{ConnectionId, Encoded, RequestId, Serial, Ticket};
+use partisan_proto::internals::call::Calls;
+use partisan_proto::internals::driver::fast_path::is_of_call;
+use partisan_proto::internals::types::Encoded;
+use partisan_proto::types::{ConnectionId, RequestId, Serial, Ticket};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Event, ExitReason};
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use partisan_proto::Instant;
-use partisan_proto::driver::services::Locations;
+use partisan_proto::internals::services::Locations;
 use partisan_proto::processes::keyed::KeyedError;
 use partisan_proto::processes::overview::{CallStats, Keyed};
 

@@ -23,11 +23,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use partisan_proto::NodeId;
-use partisan_proto::driver::call::{
-    CallDriver, CallRoute, Calls, RequestMetadata, Serving, SharedCallers, Turn, follower_bytes,
+use partisan_proto::driver::call::{CallDriver, CallRoute};
+use partisan_proto::internals::call::{
+    Calls, RequestMetadata, Serving, SharedCallers, Turn, follower_bytes,
 };
+use partisan_proto::internals::types::Encoded;
 use partisan_proto::internals::wire::CallFrame;
-use partisan_proto::types::{CallError, Encoded, Failure, ReplyTo, Serial, TraceParent};
+use partisan_proto::types::{CallError, Failure, ReplyTo, Serial, TraceParent};
 use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
 
 pub(crate) use self::in_loop::{Ended, HELD_CALL, is_call_event};

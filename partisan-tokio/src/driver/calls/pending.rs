@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use partisan_proto::driver::call::{CallDriver, Calls, Deadline, RequestMetadata};
+use partisan_proto::driver::call::{CallDriver, Deadline};
 use partisan_proto::interface::{Call, Lane, Request, Servant, Server};
-use partisan_proto::types::{
-    CallError, Encoded, Failure, Fingerprint, ReplyTo, RequestId, Serial, Target,
-};
+use partisan_proto::internals::call::{Calls, RequestMetadata};
+use partisan_proto::internals::types::{Encoded, Fingerprint};
+use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId, Serial, Target};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 

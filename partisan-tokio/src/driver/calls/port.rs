@@ -5,15 +5,14 @@ use std::borrow::Cow;
 use std::ops::DerefMut;
 use std::sync::Arc;
 
-use partisan_proto::driver::call::{
-    CallDriver, CallRoute, CallTable, Calls, Deadline, follower_bytes,
-};
+use partisan_proto::driver::call::{CallDriver, CallRoute, Deadline};
 use partisan_proto::driver::queues::Share;
 use partisan_proto::interface::{Lane, Request, Servant, Server};
+use partisan_proto::internals::call::{CallTable, Calls, follower_bytes};
+use partisan_proto::internals::types::{Encoded, Fingerprint};
 use partisan_proto::internals::wire::CallFrame;
 use partisan_proto::types::{
-    CallError, ConnectionId, Encoded, Failure, Fingerprint, Instance, ReplyTo, RequestId, Serial,
-    TraceParent,
+    CallError, ConnectionId, Failure, Instance, ReplyTo, RequestId, Serial, TraceParent,
 };
 use partisan_proto::wire::{Frame, ServerAt};
 use partisan_proto::{Action, ChannelId, CommandError, Instant, NodeId};

@@ -10,8 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::MutexGuard;
 use partisan_proto::config::CallConfig;
-use partisan_proto::driver::call::{CallSlot, CallTable};
-use partisan_proto::types::{CallError, Encoded, Instance, RequestId};
+use partisan_proto::internals::call::{CallSlot, CallTable};
+use partisan_proto::internals::types::Encoded;
+use partisan_proto::types::{CallError, Instance, RequestId};
 use tokio::sync::oneshot;
 
 use super::Caller;

@@ -9,8 +9,9 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use partisan_proto::driver::call::{HandlerObserver, ServerKind};
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::driver::call::ServerKind;
+use partisan_proto::internals::call::HandlerObserver;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{RequestId, Serial, TraceParent};
 use tracing::field::Empty;
 use tracing::{Metadata, Span, debug_span, info_span};

@@ -3,10 +3,10 @@
 use std::io::IoSlice;
 
 use bytes::Bytes;
-use partisan_proto::driver::queues::RecordFrame;
 use partisan_proto::internals;
-use partisan_proto::internals::wire::CallFrame;
-use partisan_proto::wire::{self, AppHeader, Frame};
+use partisan_proto::internals::driver::RecordFrame;
+use partisan_proto::internals::wire::{AppHeader, CallFrame};
+use partisan_proto::wire::{self, Frame};
 
 /// Payloads of this many bytes or more are shared instead of copied.
 pub(crate) const MIN_SHARED_PAYLOAD: usize = 16 << 10;

@@ -27,8 +27,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use partisan_proto::driver::call::CallRoute;
-use partisan_proto::driver::fast_path::Progress;
 use partisan_proto::driver::mailbox::Sender;
+use partisan_proto::internals::driver::fast_path::Progress;
 use partisan_proto::types::{ConnectionId, Epoch};
 use partisan_proto::{ChannelId, NodeId};
 use tokio::sync::{Notify, OwnedSemaphorePermit};

@@ -18,9 +18,9 @@ use partisan_proto::driver::queues::{
 };
 use partisan_proto::internals;
 use partisan_proto::internals::types::into_payload;
-use partisan_proto::internals::wire::{CallFrame, FRAME_PREFIX};
-use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::wire::{self, AppHeader, COMPRESS_FROM, Frame};
+use partisan_proto::internals::types::ordered::OrderedMap;
+use partisan_proto::internals::wire::{AppHeader, CallFrame, FRAME_PREFIX};
+use partisan_proto::wire::{self, COMPRESS_FROM, Frame};
 use tokio::sync::Notify;
 
 use super::Connection;

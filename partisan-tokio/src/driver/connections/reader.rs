@@ -18,9 +18,10 @@ use std::task::Poll;
 use std::{io, mem};
 
 use bytes::Bytes;
-use partisan_proto::driver::fast_path::{ReceiveOrder, ReceivePath, may_be_held};
 use partisan_proto::driver::mailbox::{Arrival, Patience};
-use partisan_proto::driver::queues::{HEARD_EVERY, PublicationMerger};
+use partisan_proto::driver::queues::HEARD_EVERY;
+use partisan_proto::internals::driver::PublicationMerger;
+use partisan_proto::internals::driver::fast_path::{ReceiveOrder, ReceivePath, may_be_held};
 use partisan_proto::internals::wire::{CallFrame, ReliableRun};
 use partisan_proto::types::{CloseReason, DecodeError, TlsError};
 use partisan_proto::wire::{

@@ -3,7 +3,7 @@
 use std::pin::{Pin, pin};
 use std::task::Context;
 
-use partisan_proto::driver::queues::{USAGE_CHECK_INTERVAL, Usage, Verdict};
+use partisan_proto::internals::driver::{USAGE_CHECK_INTERVAL, Usage, Verdict};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Sleep, sleep};
 

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use partisan_proto::Instant;
+use partisan_proto::internals::wire::AppHeader;
 use partisan_proto::messaging::interposition::{
     Fate, Interposer, Interposers, Kind, Passage, Passing, Side,
 };
-use partisan_proto::wire::{AppHeader, Frame};
+use partisan_proto::wire::Frame;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

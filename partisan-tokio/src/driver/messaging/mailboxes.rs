@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use partisan_proto::driver::host::{Directory, NameRefused};
+use partisan_proto::driver::host::NameRefused;
 use partisan_proto::driver::mailbox::{Admission, Arrival, Load};
-use partisan_proto::driver::queues::{PublicationMerger, Receivers, RecordFrame};
-use partisan_proto::driver::services::{EventRun, RunMailboxes};
+use partisan_proto::driver::queues::Receivers;
+use partisan_proto::internals::driver::{PublicationMerger, RecordFrame};
+use partisan_proto::internals::host::Directory;
+use partisan_proto::internals::services::{EventRun, RunMailboxes};
 use partisan_proto::processes::Offer;
 use partisan_proto::processes::overview::{self, Receiver};
 use partisan_proto::types::{Serial, Target};

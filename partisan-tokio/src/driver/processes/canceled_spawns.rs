@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::{NodeId, ProcessName};
 use tokio_util::sync::CancellationToken;
 

@@ -10,11 +10,12 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use parking_lot::ReentrantMutex;
-use partisan_proto::driver::fast_path::Fence;
 use partisan_proto::driver::host;
 use partisan_proto::interface::{Call, ProcessAct};
+use partisan_proto::internals::driver::fast_path::Fence;
+use partisan_proto::internals::types::Encoded;
 use partisan_proto::types::Serial;
-use partisan_proto::types::{Encoded, Failure, ReplyTo};
+use partisan_proto::types::{Failure, ReplyTo};
 use partisan_proto::{Answer, Command, CommandError, ProcessName};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 

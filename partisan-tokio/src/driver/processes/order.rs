@@ -1,6 +1,6 @@
 //! Counts the operations that senders must not overtake on the fast path.
 //!
-//! [`Fence`](partisan_proto::driver::fast_path::Fence) defines which operations these are, and
+//! [`Fence`](partisan_proto::internals::driver::fast_path::Fence) defines which operations these are, and
 //! which senders wait for them. Each handle has a counter, and `OperationSender` has one for the
 //! whole node.
 

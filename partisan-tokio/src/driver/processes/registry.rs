@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::driver::built_in::{Release, RemoteSpawn};
-use partisan_proto::driver::host::caught;
 use partisan_proto::interface::{ProcessAct, SpawnOptions};
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::host::caught;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{Serial, Target, Ticket};
 use partisan_proto::{
     Answer, Command, CommandError, Event, ExitReason, Instant, ProcessId, ProcessName, Signal,

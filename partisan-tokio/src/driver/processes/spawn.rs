@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use partisan_proto::driver::built_in::RemoteSpawn;
-use partisan_proto::driver::host::{caught, panic_text};
 use partisan_proto::interface::{self, ProcessAct};
+use partisan_proto::internals::host::{caught, panic_text};
 use partisan_proto::types::Serial;
 use partisan_proto::{ExitReason, ProcessId};
 use tokio::sync::oneshot;

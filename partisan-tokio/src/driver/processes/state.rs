@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use partisan_proto::driver::call::SharedAnswers;
-use partisan_proto::driver::host::{Activity, ExitFlag, ProcessKind, Workload};
+use partisan_proto::internals::call::SharedAnswers;
+use partisan_proto::internals::host::{Activity, ExitFlag, ProcessKind, Workload};
+use partisan_proto::internals::types::{Encoded, Fingerprint};
+use partisan_proto::types::CallError;
 use partisan_proto::types::Serial;
-use partisan_proto::types::{CallError, Encoded, Fingerprint};
 use partisan_proto::{CommandError, ProcessId, Signal};
 use tokio::sync::oneshot;
 

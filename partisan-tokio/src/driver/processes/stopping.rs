@@ -4,9 +4,10 @@ use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use partisan_proto::driver::host::{Activity, Role, ShutdownReport};
+use partisan_proto::driver::host::ShutdownReport;
 use partisan_proto::driver::stop::{Stop, StopLimits, StopStep, StopView, Unsent};
 use partisan_proto::interface::ProcessAct;
+use partisan_proto::internals::host::{Activity, Role};
 use partisan_proto::processes::behaviour::Report;
 use partisan_proto::types::Serial;
 use partisan_proto::{ChannelId, Command, Event, ExitReason, Instant, Node, ProcessId, Signal};

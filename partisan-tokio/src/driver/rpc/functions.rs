@@ -9,12 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use partisan_proto::driver::call::{CastAdmission, FunctionLimit, FunctionPermit, ServerKind};
-use partisan_proto::driver::host::{catch_as_failure, catch_panic};
-use partisan_proto::internals::types::NotWritten;
-use partisan_proto::types::{
-    Encoded, Failure, MAX_REASON, NotRead, ReasonBytes, ReplyTo, write_whole,
-};
+use partisan_proto::driver::call::ServerKind;
+use partisan_proto::internals::call::{CastAdmission, FunctionLimit, FunctionPermit};
+use partisan_proto::internals::host::{catch_as_failure, catch_panic};
+use partisan_proto::internals::types::{Encoded, NotWritten};
+use partisan_proto::types::{Failure, MAX_REASON, NotRead, ReasonBytes, ReplyTo, write_whole};
 use partisan_proto::{ExitReason, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

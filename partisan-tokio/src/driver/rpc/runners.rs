@@ -10,9 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::driver::call::{FunctionPermit, RequestMetadata, ServerKind, Serving};
+use partisan_proto::driver::call::ServerKind;
 use partisan_proto::interface::Server;
-use partisan_proto::types::{CallError, Encoded, Failure, ReplyTo, Serial};
+use partisan_proto::internals::call::{FunctionPermit, RequestMetadata, Serving};
+use partisan_proto::internals::types::Encoded;
+use partisan_proto::types::{CallError, Failure, ReplyTo, Serial};
 use partisan_proto::{ExitReason, ProcessName};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;

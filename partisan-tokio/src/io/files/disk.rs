@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::internals::types::Random;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::Seed;
-use partisan_proto::types::ordered::OrderedMap;
 
 use crate::io::blocking::run_on_pool;
 use crate::types::sync::Mutex;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use partisan_proto::Address;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{Host, OpenError};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;

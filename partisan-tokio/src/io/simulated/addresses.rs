@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use partisan_proto::NodeId;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 
 use super::SimulatedNetwork;
 use crate::io::network::dialer::DialHistory;

@@ -23,7 +23,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use partisan_proto::internals::types::Random;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{Host, Seed};
 use partisan_proto::{Address, NodeId, NodeName};
 use tokio::sync::mpsc;

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use partisan_proto::NodeId;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use partisan_proto::internals::types::ordered::OrderedSet;
 use partisan_proto::processes::keyed::shard_of;
-use partisan_proto::types::ordered::OrderedSet;
 use tokio::time::Instant;
 
 use super::overlay::name;

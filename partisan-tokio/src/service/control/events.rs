@@ -1,6 +1,6 @@
 //! Formats a node's events for its console and for `partisan ctl monitor`.
 
-use partisan_proto::interface::advice_for_write;
+use partisan_proto::internals::interface::advice_for_write;
 use partisan_proto::processes::groups::RosterEvent;
 use partisan_proto::types::CloseReason;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use partisan_proto::Incarnation;
+use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::processes::groups::RosterEvent;
-use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 
 use crate::io::TaskKind;
 use crate::membership::{Member, Tag};

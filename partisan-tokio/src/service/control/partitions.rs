@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use partisan_proto::config::duration_text;
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::config::duration_text;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use tokio::time::Instant;
 
 use super::overlay::names;

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use partisan_proto::internals::types::ordered::OrderedSet;
 use partisan_proto::types::CloseReason;
-use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::{NodeId, Notification};
 use tokio::time::Instant;
 

@@ -1,8 +1,8 @@
 //! The shard placement that each node reports, for the live page.
 
 use futures_util::future::join_all;
+use partisan_proto::internals::types::ordered::OrderedSet;
 use partisan_proto::processes::overview::{KeyedCalls, KeyedDetails, Mailbox};
-use partisan_proto::types::ordered::OrderedSet;
 use serde::Serialize;
 
 use super::cache::PEER_TIMEOUT;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use partisan_proto::driver::host::{OUTPUT_BYTES_MAX, OUTPUT_PAUSE};
 use partisan_proto::interface::Lane;
+use partisan_proto::internals::host::{OUTPUT_BYTES_MAX, OUTPUT_PAUSE};
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::{CallError, ChannelId};
 use partisan_tokio::behaviour::supervisor::Strategy;

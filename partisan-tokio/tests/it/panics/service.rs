@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use partisan_proto::driver::host::panic_text;
+use partisan_proto::internals::host::panic_text;
 use partisan_tokio::testing::SimulatedNetwork;
 use partisan_tokio::{Node, Service};
 use tokio::task::JoinHandle;

@@ -16,7 +16,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use chrono::{DateTime, NaiveDate, TimeDelta, Utc, Weekday};
-use partisan_proto::types::{Encoded, NotRead, read_whole, write_whole};
+use partisan_proto::internals::types::Encoded;
+use partisan_proto::types::{NotRead, read_whole, write_whole};
 use partisan_proto::{ExitReason, NodeId, NodeName, ProcessName, SelfDescribing};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

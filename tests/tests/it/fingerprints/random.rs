@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use arbitrary::{Arbitrary, Unstructured};
-use partisan_proto::types::{Encoded, Fingerprint, read_whole};
+use partisan_proto::internals::types::{Encoded, Fingerprint};
+use partisan_proto::types::read_whole;
 use partisan_sim::tier;
 use rand_core::{Rng, SeedableRng};
 use rand_pcg::Pcg64;

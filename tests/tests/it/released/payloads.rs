@@ -9,6 +9,7 @@ use std::fs;
 
 use bytes::Bytes;
 use partisan_proto::interface::{Lane, ProcessAct, Signal};
+use partisan_proto::internals::services::GROUP_HANDLER;
 use partisan_proto::processes::behaviour::supervisor::{
     Answer, Ask, Child, ChildCount, ChildInfo, ChildKind, Restart, Shutdown, Supervisor,
 };
@@ -16,8 +17,8 @@ use partisan_proto::processes::behaviour::{
     Protocol, ServerRef, Started, StateBytes, Statistics, Status, SystemRequest,
 };
 use partisan_proto::processes::groups::{
-    GROUP_HANDLER, GROUP_SERVER, GroupCall, GroupChange, GroupNews, GroupReply, GroupServer, Place,
-    RecordChange, RecordPart, RecordState, ServerRun,
+    GROUP_SERVER, GroupCall, GroupChange, GroupNews, GroupReply, GroupServer, Place, RecordChange,
+    RecordPart, RecordState, ServerRun,
 };
 use partisan_proto::processes::leases::{
     LEASE_SERVER, LeaseCall, LeaseCast, LeaseOptions, LeaseReply, LeaseServer, VoteRequest,

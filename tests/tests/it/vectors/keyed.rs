@@ -5,8 +5,8 @@
 use std::fs;
 
 use bytes::Bytes;
-use partisan_proto::driver::services::Locations;
 use partisan_proto::interface::{ProcessAct, Server};
+use partisan_proto::internals::services::Locations;
 use partisan_proto::internals::wire::LeaseMessage;
 use partisan_proto::processes::behaviour::{Protocol, ServerProcess, ServerRef};
 use partisan_proto::processes::keyed::{KeyRouter, KeyedError, KeyedOptions, KeyedProtocol};

@@ -30,7 +30,8 @@ fn with_fingerprint() -> bytes::Bytes {
     enum Order {
         Buy { item: &'static str, count: i32 },
     }
-    let encoded = partisan_proto::types::Encoded::write(&Order::Buy { item: "pen", count: 2 });
+    let encoded =
+        partisan_proto::internals::types::Encoded::write(&Order::Buy { item: "pen", count: 2 });
     let encoded = encoded.unwrap();
     [&encoded.fingerprint.unwrap().to_bytes()[..], &encoded.bytes].concat().into()
 }

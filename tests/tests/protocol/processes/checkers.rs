@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use partisan_proto::config::DeliveryConfig;
 use partisan_proto::interface::{Lane, ProcessAct, Server};
+use partisan_proto::internals::types::planted::Bug;
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::planted::Bug;
 use partisan_proto::types::{
     CallError, CloseReason, Failure, Instance, ReplyTo, Serial, Target, Ticket,
 };

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use partisan_proto::config::HyParViewConfig;
-use partisan_proto::types::planted::Bug;
+use partisan_proto::internals::types::planted::Bug;
 use partisan_sim::check::ViolationKind;
 use partisan_sim::run::fault::FaultClass::{
     self, Clog, Crash, Cut, HalfStep, LongMessage, Partition, Refuse, TurnedClock,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use partisan_proto::types::planted::Bug;
+use partisan_proto::internals::types::planted::Bug;
 use partisan_sim::services::{FailureKind, Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::SendOptions;

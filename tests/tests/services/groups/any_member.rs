@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use partisan_proto::endpoint::Network;
+use partisan_proto::internals::types::planted::Bug;
 use partisan_proto::processes::behaviour::AsyncServerProcess;
 use partisan_proto::processes::client::{self, ServiceError};
-use partisan_proto::types::planted::Bug;
 use partisan_proto::types::{CallError, Failure};
 use partisan_proto::{CommandError, Contact, ExitReason, ProcessId, ProcessName};
 use partisan_sim::services::{Simulation, Sweep};

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use partisan_proto::internals::types::planted::Bug;
 use partisan_proto::messaging::interposition::{Kind, Passing, Verdict};
-use partisan_proto::types::planted::Bug;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tests::tcp_config;

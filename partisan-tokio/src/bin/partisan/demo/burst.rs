@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_tokio::messaging::ChannelId;
 use partisan_tokio::{Mailbox, Node, NodeId, SendOptions};
 use serde::{Deserialize, Serialize};

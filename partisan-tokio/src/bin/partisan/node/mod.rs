@@ -12,7 +12,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use partisan_proto::driver::host::panic_text;
+use partisan_proto::internals::host::panic_text;
 use partisan_tokio::messaging::{Broadcast, Broadcasts, Overflow};
 use partisan_tokio::program::requests::{LogLevel, Reply};
 use partisan_tokio::program::{self, HANDLER, Host, Operator, harmless, name, perform};

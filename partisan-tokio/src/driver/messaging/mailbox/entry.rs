@@ -1,7 +1,7 @@
 //! The entries of a mailbox.
 
 use bytes::Bytes;
-use partisan_proto::driver::services::EventRun;
+use partisan_proto::internals::services::EventRun;
 use partisan_proto::types::ReplyTo;
 use partisan_proto::{ChannelId, NodeId, Signal};
 

@@ -1,6 +1,6 @@
 //! Wakes the forwarders that wait for a full mailbox, in the turns that [`Offerers`] gives them.
 //!
-//! [`Offerers`]: partisan_proto::driver::mailbox::Offerers
+//! [`Offerers`]: partisan_proto::internals::mailbox::Offerers
 
 use std::sync::{Arc, Weak};
 

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use partisan_proto::driver::host::Directory;
+use partisan_proto::internals::host::Directory;
 use partisan_proto::processes::overview::{Mailboxes, Receiver};
 
 use super::runs::message;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use partisan_proto::driver::services::{DirectDelivery, EventRun};
+use partisan_proto::internals::services::{DirectDelivery, EventRun};
 use partisan_proto::{ChannelId, NodeId};
 
 use super::{Entry, Load, MailboxQueue, Message};

@@ -7,7 +7,7 @@
 //! The buffers of the receiver itself, such as that for the inputs which a busy server defers, count
 //! as part of its mailbox. The receiver is woken to shrink them.
 //!
-//! [`Usage`]: partisan_proto::driver::queues::Usage
+//! [`Usage`]: partisan_proto::internals::driver::Usage
 
 use std::collections::VecDeque;
 use std::mem;
@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 
-use partisan_proto::driver::queues::{USAGE_CHECK_INTERVAL, Verdict};
+use partisan_proto::internals::driver::{USAGE_CHECK_INTERVAL, Verdict};
 use tokio::sync::Notify;
 
 use super::{Entry, MailboxQueue, SMALL_CAPACITY, State};

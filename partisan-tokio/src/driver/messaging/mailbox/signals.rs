@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use partisan_proto::driver::host::{Queued, SignalIndex};
-use partisan_proto::driver::mailbox::Revoked;
+use partisan_proto::internals::host::{Queued, SignalIndex};
+use partisan_proto::internals::mailbox::Revoked;
 use partisan_proto::processes::Actor;
 
 use super::{Entry, MailboxQueue};

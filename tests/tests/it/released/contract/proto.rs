@@ -77,7 +77,6 @@ frozen! {
         struct Views { active passive }
     }
     partisan_proto::membership::client_server {
-        enum Acceptance { Accept Refer Refuse }
         enum Role { Server Client Other }
     }
     partisan_proto::membership::pluggable::member_set {
@@ -207,7 +206,6 @@ frozen! {
         struct Member { incarnation spec }
     }
     partisan_proto::wire {
-        struct AppHeader { destination }
         enum Destination { Inbox Name Process }
         struct BroadcastMessage { id hops own stored handler key payload }
         struct ReplyHeader { birth request failure }
@@ -312,25 +310,13 @@ frozen! {
     partisan_proto::driver::discovery {
         struct NodeState<'_> { spec incarnation members is_connected }
     }
-    partisan_proto::driver::fast_path {
-        enum Fence { Sender Node }
-        struct Progress { handled channel }
-        enum ReceivePath { Fast Loop Wait }
-        enum SendPath { Local Lane Monotonic }
-    }
     partisan_proto::driver::call {
         struct CallRoute { peer connection }
-        struct Calls<()> { 0 }
         enum Deadline { After At }
     }
     partisan_proto::processes::groups {
         enum MemberChange { Joined Changed Left }
         enum MemberProtocol {}
-    }
-    partisan_proto::driver::host {
-        enum Due { Head Signal Report End }
-        enum Intake { All Urgent Nothing }
-        struct Step<'_> { now serials effects mailboxes catch }
     }
     partisan_proto::processes::keyed {
         struct KeyedCall<()> { key timeout call }
@@ -353,15 +339,6 @@ frozen! {
 }
 
 frozen! {
-    partisan_proto::driver::call {
-        enum Turn { Begin Skip Refuse }
-    }
-    partisan_proto::driver::host {
-        struct Dispatcher<()> { 0 }
-    }
-    partisan_proto::driver::services {
-        enum CopyWay { Direct Relayed Later PassedOver }
-    }
     partisan_proto::erlang {
         enum Command {
             Join SyncJoin Leave Remove Stop Register Unregister Send SendAcknowledged Cast Call Rpc

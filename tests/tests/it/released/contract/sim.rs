@@ -102,8 +102,6 @@ frozen! {
         }
     }
     partisan_sim::network {
-        enum Side { Dialler Listener }
-        enum Signal { Knock Answer NextAddress Arrive Part Notice Release GiveUp Congested Drained }
         struct LinkView { id peer peer_id in_flight severed }
         struct Bandwidth { bytes_per_second shared }
         enum Cut { Reset Silent OneSide }
@@ -161,7 +159,6 @@ frozen! {
     }
     partisan_sim::world {
         enum DriverError { WallClock LateInbox }
-        enum Happening { Wake Net Fault Work Application Interposed Process }
         enum Wire { Encoded Typed }
         struct Restart { keep_state new_address }
         enum Happened {
