@@ -22,6 +22,14 @@ pub(crate) struct Script {
     steps: Vec<Step>,
 }
 
+impl Script {
+    fn config(&self) -> Config {
+        let mut config = Config::clone(&config(self.secret));
+        config.processes.hold_until_started = self.steps.iter().any(Step::is_of_startup);
+        config
+    }
+}
+
 #[derive(Debug, Arbitrary)]
 enum Step {
     /// Time passes, in milliseconds. The nodes are woken when they ask for it.
@@ -63,9 +71,7 @@ pub(crate) struct Outcome {
 
 /// Runs the script. Panics if a node violates an invariant.
 pub(crate) fn run(script: &Script) -> Outcome {
-    let mut config = Config::clone(&config(script.secret));
-    config.processes.hold_until_started = script.steps.iter().any(Step::is_of_startup);
-    let config = Arc::new(config);
+    let config = Arc::new(script.config());
     let start = |name, port| Watched::start_as(name, port, config.clone(), Vec::new());
     play(script, [start("a", 1), start("b", 2)])
 }
@@ -73,8 +79,7 @@ pub(crate) fn run(script: &Script) -> Outcome {
 /// As [`run`], with the manager that `number` selects.
 pub(crate) fn run_managed(number: u8, script: &Script) -> Outcome {
     let (manager, roles) = manager(number);
-    let config = Config { manager, ..Config::clone(&config(script.secret)) };
-    let config = Arc::new(config);
+    let config = Arc::new(Config { manager, ..script.config() });
     let start = |which: usize, name, port| {
         Watched::start_as(name, port, config.clone(), tags(roles[which]))
     };

@@ -216,7 +216,9 @@ pub enum Event {
     /// The application has registered all its names. What is still held gets the answer for an unknown
     /// name. Does nothing unless the node [is starting](crate::Node::is_starting).
     StartupFinished,
-    /// A [shutdown](crate::driver::stop::Stop) has begun to stop the processes.
+    /// A [shutdown](crate::driver::stop::Stop) has begun to stop the processes. A node that has not used
+    /// processes or calls yet ignores it, so pass it again in each turn, as a
+    /// [`ProcessHost`](crate::driver::process_host::ProcessHost) does.
     ProcessesStopping,
     /// The driver serves no more requests. The node tells each peer which of its requests it has accepted
     /// and not answered, so that the peer's other calls fail with
@@ -250,7 +252,7 @@ pub enum Event {
     JoinSeed {
         /// The ticket that the reply will contain.
         ticket: Ticket,
-        /// The join. Any other command has its usual effect.
+        /// A `Join`, `SyncJoin` or `TryJoin`. Pass any other command as [`Event::Command`].
         command: Box<Command>,
     },
     /// Stops trying to join the contacts with an address. Commands that wait for such a join fail with

@@ -69,12 +69,13 @@ impl World {
         ticket
     }
 
-    /// The event that follows the [`Event::Opened`] of a connection. `None` for a peer with other
-    /// advertised addresses than its own, so that runs also cover a driver that does not report it.
+    /// The event that follows the [`Event::Opened`] of a connection. Only nodes with even numbers get it,
+    /// so that runs also cover a driver that does not report it, such as an `Endpoint`. It is also `None`
+    /// for a peer with other advertised addresses than its own.
     pub(super) fn dialed_address(&self, node: usize, connection: ConnectionId) -> Option<Event> {
         let peer = self.network.peer_of(node, connection)?;
         let address = self.network.address(peer);
-        (!self.advertised.contains_key(&peer))
+        (node.is_multiple_of(2) && !self.advertised.contains_key(&peer))
             .then_some(Event::DialedAddress { connection, address })
     }
 }
