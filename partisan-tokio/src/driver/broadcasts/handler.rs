@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -134,7 +135,7 @@ enum Job {
 pub(crate) struct QueryHandlers {
     runtime: NodeRuntime,
     /// The node's span. The application registers from outside it.
-    span: Contained<Span>,
+    span: AssertUnwindSafe<Contained<Span>>,
     deadline: Duration,
     /// The core's limit on pending queries to stores.
     max_questions: usize,
@@ -148,7 +149,7 @@ impl QueryHandlers {
         let runtime = NodeRuntime::current();
         Self {
             runtime,
-            span: Contained::new("a span", Span::current()),
+            span: AssertUnwindSafe(Contained::new("a span", Span::current())),
             deadline,
             max_questions,
             stores: Mutex::default(),
