@@ -15,7 +15,7 @@ use crate::types::ranges::Ranges;
 use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
 use crate::wire::{BroadcastMessage, FEATURE_FETCH, FETCH_ACK_INTERVAL, FetchMessage};
 
-/// How long the tree, the first source or the first supplier is kept at least, if it delivers.
+/// How long the first source or supplier is kept at least, if it delivers.
 pub(super) const MIN_TENURE: Duration = Duration::from_secs(1);
 /// A tenure lasts for at least this many replies, because a change wastes one of them.
 const MIN_REPLIES: u32 = 8;

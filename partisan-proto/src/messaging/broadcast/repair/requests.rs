@@ -2,7 +2,7 @@
 //!
 //! Offered messages first get some time to arrive by eager push (the paper's first timeout). Then the
 //! neighbors that offer them are asked in turn, each with a timeout that adapts to its link, like TCP's
-//! retransmission timeout. One that is sending is kept (`fetch.rs`), and so is the tree while its pushes arrive.
+//! retransmission timeout. One that is sending is kept (`fetch.rs`).
 //!
 //! For a quiet origin the GRAFT makes the link eager, as in the paper. A busy origin is late because its
 //! path is slow, and the next heartbeat would choose that path again. So the neighbor becomes its
@@ -355,28 +355,13 @@ impl Repair {
             self.set_wait(seen, origin, supplier, awaited, wait.since, deadline);
             return None;
         }
-        // The tree has a tenure too, because a GRAFT would duplicate what the parent has queued.
-        let is_from_tree = supplier.is_none() && late.is_none();
-        if has_progress && is_from_tree && cx.now < wait.since + MIN_TENURE {
-            let deadline = cx.now + self.reply_timeout(cx, node, 0);
-            self.set_wait(seen, origin, supplier, awaited, wait.since, deadline);
-            return None;
-        }
 
-        if let Some(late) = late {
-            self.record_late_reply(cx, origin, late);
+        let gap = self.missing.get_mut(origin)?;
+        if let Some(offer) = late.and_then(|node| gap.offer(node)).filter(|it| it.attempts > 0) {
+            let source = self.sources.get_mut(&offer.node)?;
+            source.reply_delay.add_sample(cx.now.since(offer.asked_at?));
         }
         self.request(cx, seen, path, node)
-    }
-
-    /// Adds the time for which a neighbor has not answered to the estimate of its reply time.
-    fn record_late_reply(&mut self, cx: &Env<'_>, origin: Instance, node: NodeId) {
-        let offer = self.missing.get_mut(origin).and_then(|gap| gap.offer(node));
-        if let Some(asked_at) = offer.filter(|it| it.attempts > 0).and_then(|it| it.asked_at)
-            && let Some(source) = self.sources.get_mut(&node)
-        {
-            source.reply_delay.add_sample(cx.now.since(asked_at));
-        }
     }
 
     /// Chooses the neighbor to ask for the messages from `first` on.

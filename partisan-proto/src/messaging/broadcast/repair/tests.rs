@@ -236,31 +236,6 @@ fn a_slow_source_is_replaced_after_a_tenure_that_doubles() {
     }
 }
 
-/// A receiver to which a lazy neighbor has announced 96 messages. The eager one has pushed none yet.
-fn awaiting_pushes() -> (Receiver, [NodeId; 2]) {
-    let (mut receiver, [lazy, eager, _]) = Receiver::new();
-    receiver.repair.set_eager_timeout(Duration::from_millis(100));
-    (1..=96).for_each(|sequence| receiver.announce(lazy, sequence));
-    (receiver, [lazy, eager])
-}
-
-#[test]
-fn a_slow_parent_is_replaced_only_after_a_tenure() {
-    let (mut receiver, [lazy, eager]) = awaiting_pushes();
-    let (elapsed, decision) = receiver.trickle(eager, Duration::from_millis(50));
-    assert!(matches!(decision, Some(Decision::Graft { node, .. }) if node == lazy));
-    assert_eq!(elapsed.as_secs(), 1);
-}
-
-#[test]
-fn a_parent_that_stops_pushing_is_replaced_before_its_tenure_ends() {
-    let (mut receiver, [lazy, eager]) = awaiting_pushes();
-    let began = receiver.solo.cx().now;
-    receiver.arrive(eager, 1);
-    assert_eq!(receiver.decide(), graft(lazy, 2..=96));
-    assert!(receiver.solo.cx().now.since(began) < Duration::from_secs(1));
-}
-
 #[test]
 fn a_tenure_lasts_for_eight_replies_however_long_they_take() {
     let (mut receiver, [first, second, _]) = fetching();

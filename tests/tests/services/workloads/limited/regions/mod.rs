@@ -4,10 +4,10 @@
 //! for all others, and keeps a roster. The bounds are those of the other scenes, for the bytes that cross
 //! the link.
 //!
-//! The seeds of the long tier have each combination once, and keep the bounds. Other seeds, most with a healed
-//! partition, can exceed the bytes. On a fast link, the first node to reconnect fetches the news
-//! for its whole region, whereas on a slow one each node fetches its own copy. The directory also sends
-//! pages for news whose broadcasts are still on their way.
+//! The seeds of the long tier have each combination once. A few seeds exceed the bytes, most with a healed partition.
+//! Seed 35 does, because nodes graft other links for broadcasts that are still queued. On a fast link, the first
+//! node to reconnect fetches the news for its whole region, whereas on a slow one each node fetches its own copy.
+//! The directory also sends pages for news whose broadcasts are still on their way.
 
 mod news;
 mod scene;
