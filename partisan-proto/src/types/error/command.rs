@@ -262,7 +262,9 @@ pub enum JoinError {
     /// The connection closed before the join was complete.
     #[error("the connection ended before the join was complete: {0}")]
     Closed(CloseReason),
-    /// The join was canceled: the node left, was removed or stopped, or its contact was removed.
-    #[error("the join was canceled by leaving, a removal or a stop; join again if needed")]
+    /// The application canceled the join, the node left, was removed or stopped, or its contact was removed.
+    #[error(
+        "the join was canceled on request, or by leaving, a removal or a stop; join again if needed"
+    )]
     Cancelled,
 }
