@@ -15,7 +15,7 @@ use partisan_tokio::process::{Process, SpawnOptions};
 use partisan_tokio::{Node, Settings};
 use tokio::time::{Instant, timeout};
 
-use crate::support::{HOUR, MINUTE, Outcome, SECOND, contact, id, ms, name, pass};
+use crate::support::{HOUR, MINUTE, Outcome, SECOND, contact, count_bytes, id, ms, name, pass};
 
 const GROUP: &str = "lobby";
 const VALUE_BYTES: usize = 1_000;
@@ -125,6 +125,38 @@ fn an_owner_that_is_cut_off_before_its_first_page_does_not_hold_up_a_joining_nod
         let joiner = start(&simulation, 2, &in_line(2, 3, is_ring)).await?;
         within(SECOND + 50 * latency, await_values(&joiner, &members)).await?;
         assert!(was_cut.load(Relaxed), "the owner has sent no page");
+        Ok(())
+    });
+}
+
+#[test]
+fn an_owner_that_has_served_a_joining_node_does_not_repeat_its_values_when_it_stops() {
+    run(0..tier::pick(2, 40), async |simulation, random| {
+        let latency = draw_latency(&simulation, random, ms(20));
+        let count = 4 + random.below(3);
+        let owner = start(&simulation, 0, "").await?;
+        let mut others = Vec::new();
+        for number in 1..count - 1 {
+            let node = start(&simulation, number, "").await?;
+            node.join(contact(0)).await?;
+            others.push(node);
+        }
+        pass(5 * SECOND).await;
+
+        // The joiner fetches these broadcasts, which exceed its first fetch window.
+        let joiner = start(&simulation, count - 1, "").await?;
+        let members = add_members(&owner, 4 * MEMBERS).await?;
+        joiner.join(contact(0)).await?;
+        await_values(&joiner, &members).await?;
+        pass(2 * SECOND).await;
+
+        // After the loss of a neighbor, the handover bypasses the tree.
+        others[0].shutdown().await;
+        pass(2 * latency).await;
+        let bytes = count_bytes(simulation.network());
+        owner.shutdown().await;
+        let bytes = bytes.load(Relaxed);
+        assert!(bytes < MEMBERS * VALUE_BYTES, "the shutdown has sent {bytes} bytes");
         Ok(())
     });
 }

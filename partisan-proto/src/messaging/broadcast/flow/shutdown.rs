@@ -133,7 +133,9 @@ impl Shutdown {
     ) {
         let me = cx.me.instance;
         let handover = Handover { flow, log, links, routes: cx.routes, me };
-        let lacking = handover.lacking(me);
+        // Nobody has been asked to acknowledge the library's messages, so all of them would seem to be lacking.
+        let has_broadcast = flow.application_origins(log).any(|origin| origin == me);
+        let lacking = if has_broadcast { handover.lacking(me) } else { Vec::new() };
         let needs_bypass = handover.needs_bypass(&lacking, self.sent_before_lost_link);
 
         // A new child may not have requested the messages from before the change yet.

@@ -44,6 +44,19 @@ fn a_request_is_served_when_the_lane_opens() {
     assert_eq!(count_after_opening(net, &ids), ids.len());
 }
 
+#[test]
+fn a_shutdown_sends_the_waiting_messages_only_to_the_node_that_has_requested_them() {
+    let (mut net, ids) = requested();
+    net.open_lane(HOLDER, JOINER);
+    // A neighbor that stops too makes the handover bypass the tree.
+    let joiner = net.id(JOINER);
+    net.peers[HOLDER].engine_mut().links.on_shutdown(joiner);
+
+    let payloads = net.counters().payloads;
+    net.run(HOLDER, |broadcasts, cx| broadcasts.send_all_unsent(cx));
+    assert_eq!(net.counters().payloads - payloads, ids.len() as u64);
+}
+
 /// The lanes of a session on demand become usable without an event.
 #[test]
 fn a_waiting_request_is_retried_at_each_tick() {
