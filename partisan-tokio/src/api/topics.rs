@@ -279,8 +279,13 @@ impl<T> Topic<T> {
             }
         };
 
-        let publishing = Publishing::new(node, &server, self.channel, &mut state);
-        let should_yield = publishing.send(topic, dispatch).await?;
+        let mut publishing = Publishing::begin(node, &server, topic, dispatch, &mut state);
+        if !publishing.is_complete() {
+            publishing.complete().await?;
+        }
+
+        let should_yield = publishing.should_yield;
+        drop(publishing);
         drop(state);
         if should_yield {
             // Yield, because a task that publishes in a loop may never meet backpressure.

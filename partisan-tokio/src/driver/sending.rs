@@ -4,6 +4,7 @@
 //! queue. The event loop is not involved: see [`fast_path`](partisan_proto::internals::driver::fast_path).
 
 use std::cell::Cell;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -86,6 +87,19 @@ impl Driver {
         envelope: &Envelope,
         payload: Payload<'_>,
     ) -> Result<(), SendBlocked> {
+        self.try_send_by(|| self.published.load(), to, envelope, payload)
+    }
+
+    /// Like [`Driver::try_send`], with the routes that `published` returns. A sender of several copies can load
+    /// them once, and a local message does not need them.
+    #[inline]
+    pub(crate) fn try_send_by<P: Deref<Target = Arc<Published>>>(
+        self: &Arc<Self>,
+        published: impl Fn() -> P,
+        to: NodeId,
+        envelope: &Envelope,
+        payload: Payload<'_>,
+    ) -> Result<(), SendBlocked> {
         if self.has_stopped() {
             return Err(SendBlocked::Failed(SendError::Stopped));
         }
@@ -95,11 +109,11 @@ impl Driver {
         let channel = match envelope.channel {
             ChannelId::DEFAULT => ChannelId::DEFAULT,
             local if channels.name(local).is_some() => local,
-            other => self.published.load().routes.resolve_channel(self.me, to, other, channels),
+            other => published().routes.resolve_channel(self.me, to, other, channels),
         };
 
         match SendPath::of(self.me, to, channel, channels)? {
-            SendPath::Lane => self.send_on_lane(&self.published.load(), to, envelope, payload),
+            SendPath::Lane => self.send_on_lane(&published(), to, envelope, payload),
             SendPath::Local => {
                 let lane = PeerLane::local(to, channel);
                 let destination = &envelope.header.destination;
@@ -115,6 +129,7 @@ impl Driver {
         }
     }
 
+    #[inline]
     fn send_on_lane(
         self: &Arc<Self>,
         published: &Published,

@@ -25,7 +25,14 @@ pub(super) struct Publishing<'a> {
     server: &'a RwLock<TopicServer>,
     channel: ChannelId,
     state: &'a mut PublishState,
+    /// The copies for the topic that must wait.
+    blocked: Option<Blocked<'a>>,
+    /// Whether the task should yield, because there was no copy or one had to wait.
+    pub(super) should_yield: bool,
 }
+
+/// A future that sends the copies which must wait.
+type Blocked<'a> = Boxed<'a, Result<(), SendError>>;
 
 /// The copies for a topic or for one pattern. Dropping it tells the server that they are sent or abandoned.
 struct Copies<'a> {
@@ -35,31 +42,39 @@ struct Copies<'a> {
 }
 
 impl<'a> Publishing<'a> {
+    /// Sends the copies for the topic that need no waiting.
     #[inline]
-    pub(super) const fn new(
+    pub(super) fn begin(
         node: &'a Node,
         server: &'a RwLock<TopicServer>,
-        channel: ChannelId,
+        topic: &'a TopicName,
+        dispatch: Dispatch,
         state: &'a mut PublishState,
     ) -> Self {
-        Self { node, server, channel, state }
+        let draft = &mut state.draft;
+        let should_yield = draft.is_for_nobody() && draft.next_pattern().is_none();
+        let channel = dispatch.lane.channel;
+        // This guard exists before the first copy is sent, in case an interposer panics.
+        let mut this = Self { node, server, channel, state, blocked: None, should_yield };
+        this.blocked = Copies::send(node, server, topic, dispatch, &mut this.state.draft);
+        this
     }
 
-    /// Sends the copies for the topic, and then those for each pattern. An error keeps none of them back.
-    /// Returns whether the task should yield, because there was no copy or one had to wait.
+    /// Whether [`Publishing::complete`] has nothing to do. Most publications are spared its future.
     #[inline]
-    pub(super) async fn send(
-        self,
-        topic: &TopicName,
-        dispatch: Dispatch,
-    ) -> Result<bool, SendError> {
-        let Self { node, server, channel, .. } = self;
+    pub(super) fn is_complete(&self) -> bool {
+        let PublishState { draft, patterns } = &*self.state;
+        self.blocked.is_none() && draft.next_pattern().is_none() && patterns.is_empty()
+    }
+
+    /// Sends the other copies for the topic, and then those for each pattern. An error keeps none of them back.
+    pub(super) async fn complete(&mut self) -> Result<(), SendError> {
+        let Self { node, server, channel, .. } = *self;
         let PublishState { draft, patterns } = &mut *self.state;
-        let mut should_yield = draft.is_for_nobody() && draft.next_pattern().is_none();
         let mut outcome = Ok(());
-        if let Some(blocked) = Copies::send(node, server, topic, dispatch, draft) {
+        if let Some(blocked) = self.blocked.take() {
             outcome = blocked.await;
-            should_yield = true;
+            self.should_yield = true;
         }
 
         let mut matches = 0;
@@ -70,12 +85,12 @@ impl<'a> Publishing<'a> {
             let dispatch = dispatch.ok_or(SendError::Stopped)?;
             if let Some(blocked) = Copies::send(node, server, &lock.of.topic, dispatch, draft) {
                 outcome = outcome.and(blocked.await);
-                should_yield = true;
+                self.should_yield = true;
             }
             matches += 1;
         }
         patterns.truncate(matches);
-        outcome.map(|()| should_yield)
+        outcome
     }
 }
 
@@ -128,7 +143,7 @@ impl<'a> Copies<'a> {
         topic: &'a TopicName,
         dispatch: Dispatch,
         draft: &mut Draft,
-    ) -> Option<Boxed<'a, Result<(), SendError>>> {
+    ) -> Option<Blocked<'a>> {
         if draft.is_for_nobody() {
             return None;
         }
@@ -146,10 +161,11 @@ impl<'a> Copies<'a> {
     #[inline]
     fn try_send(&self, node: &Node, draft: &mut Draft) -> Vec<(ProcessId, [Bytes; 2])> {
         let lane = self.dispatch.lane;
+        let published = node.driver.published.load();
         let try_send = |forwarder: ProcessId, copy: Payload<'_>| {
             let header = AppHeader { destination: Destination::of(&forwarder.into()) };
             let envelope = Envelope { channel: lane.channel, key: lane.key, relay: false, header };
-            node.driver.try_send(forwarder.node, &envelope, copy).is_ok()
+            node.driver.try_send_by(|| &*published, forwarder.node, &envelope, copy).is_ok()
         };
 
         if draft.copy_len() >= MIN_SHARED_PAYLOAD {

@@ -18,8 +18,8 @@ pub(crate) const MAX_SLICES: usize = 64;
 pub(crate) enum Payload<'a> {
     /// Must be copied.
     Borrowed(&'a [u8]),
-    /// Must be copied. May be coalesced into one frame with the previous record for the same
-    /// destination, because the receiver can find the record boundaries.
+    /// A publication, which must be copied. It need not be inspected for its class of traffic. It may share a
+    /// frame with the previous record for the same destination, because the receiver can find the boundaries.
     Record(&'a [u8]),
     /// Is shared instead of copied if it is large.
     Shared(&'a Bytes),

@@ -51,6 +51,7 @@ impl Outgoing<'_> {
     #[inline]
     pub(crate) fn share(&self) -> Share {
         match self {
+            Self::App { payload: Payload::Record(_), .. } => Share::Messages,
             Self::App { header, payload, .. } => {
                 Share::of_message(&header.destination, payload.parts()[0])
             }
@@ -64,6 +65,7 @@ impl Outgoing<'_> {
     #[inline]
     pub(crate) fn is_unreported_message(&self) -> bool {
         match *self {
+            Self::App { payload: Payload::Record(_), .. } => false,
             Self::App { header, payload, may_relay } => {
                 is_unreported_message(&header.destination, payload.parts()[0], may_relay)
             }
