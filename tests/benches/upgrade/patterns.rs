@@ -19,7 +19,7 @@ pub(crate) async fn follow(node: &Node, journal: &Writer, nodes: usize) -> Outco
                         journal.record(&Record::Matched(message.decode::<Item>()?));
                     }
                     Some(TopicEvent::Missed(_) | TopicEvent::Gap) => {}
-                    Some(TopicEvent::Refused(refusal)) => break refusal,
+                    Some(TopicEvent::Refused(refusal)) => break *refusal,
                     other => return Err(format!("the pattern got {other:?}").into()),
                 }
             },

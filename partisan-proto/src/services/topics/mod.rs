@@ -317,6 +317,7 @@ pub use crate::processes::overview::counts::TopicCounts;
 
 pub(crate) use draft::{CopyWay, Dispatch, Draft, WaitingCopy};
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use serde::de::DeserializeOwned;
@@ -372,7 +373,8 @@ pub enum TopicEvent<T> {
     Ended,
     /// The server ends the subscription to a pattern, for this reason: [`TopicRefusal::OldNode`].
     /// [`TopicEvent::Ended`] follows.
-    Refused(TopicRefusal),
+    // Unboxed, its one-byte tag would become that of every event, and each move of a message would be slow.
+    Refused(Box<TopicRefusal>),
 }
 
 impl<T> TopicEvent<T> {

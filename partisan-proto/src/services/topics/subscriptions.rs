@@ -299,7 +299,7 @@ impl Subscriptions {
     ) {
         let mut names = Vec::new();
         for (name, topic) in self.topics.iter().filter(|(name, _)| name.is_pattern()) {
-            let notice = name.notice(&TopicEvent::Refused(refusal.clone()));
+            let notice = name.notice(&TopicEvent::Refused(refusal.clone().into()));
             for serial in topic.given.iter().copied() {
                 cx.send(&ProcessId { serial, ..cx.me() }.into(), notice.clone());
             }

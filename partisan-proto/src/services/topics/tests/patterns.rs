@@ -267,7 +267,7 @@ fn an_old_server_ends_the_patterns_and_refuses_new_ones_until_it_is_gone() {
     let refusal = TopicRefusal::OldNode(link.from.node);
     let notices = local_commands(&mut server);
     let events = Vec::from_iter(notices.iter().filter_map(|it| TopicEvent::<()>::read(it)));
-    assert_eq!(events, [("given", TopicEvent::Refused(refusal.clone())), ("given", Ended)]);
+    assert_eq!(events, [("given", TopicEvent::Refused(refusal.clone().into())), ("given", Ended)]);
     assert_eq!(ask(&mut server, &subscribe("new")), Some(TopicReply::Refused(refusal)));
 
     receive(&mut server, link.from.node, &ServerMessage::Goodbye(link, Vec::new()));
@@ -307,4 +307,9 @@ fn a_topic_has_no_subscribers_only_if_the_server_knows_that() {
         matches!(ServerMessage::read(&send.payload), Some(ServerMessage::SyncWith(link, ..)) if link.has_published)
     };
     assert!(server.take_effects().iter().any(admits_loss));
+}
+
+#[test]
+fn the_refusal_of_a_pattern_does_not_enlarge_the_events_of_topics() {
+    assert!(size_of::<TopicEvent<u64>>() <= 2 * size_of::<u64>());
 }
