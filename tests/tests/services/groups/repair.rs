@@ -141,7 +141,10 @@ fn an_owner_that_has_served_a_joining_node_does_not_repeat_its_values_when_it_st
             node.join(contact(0)).await?;
             others.push(node);
         }
-        pass(5 * SECOND).await;
+        if simulation.seed() % 2 == 1 {
+            owner.broadcast("default", "long ago").await?;
+        }
+        pass(CACHE_TIME).await;
 
         // The joiner fetches these broadcasts, which exceed its first fetch window.
         let joiner = start(&simulation, count - 1, "").await?;
@@ -154,7 +157,9 @@ fn an_owner_that_has_served_a_joining_node_does_not_repeat_its_values_when_it_st
         others[0].shutdown().await;
         pass(2 * latency).await;
         let bytes = count_bytes(simulation.network());
+        let began = Instant::now();
         owner.shutdown().await;
+        assert!(began.elapsed() < 3 * latency, "the shutdown has waited for acknowledgments");
         let bytes = bytes.load(Relaxed);
         assert!(bytes < MEMBERS * VALUE_BYTES, "the shutdown has sent {bytes} bytes");
         Ok(())

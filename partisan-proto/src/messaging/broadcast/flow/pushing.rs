@@ -125,7 +125,7 @@ impl FlowControl {
         origin: Instance,
         (first, last): (u64, u64),
     ) {
-        self.windows.open(log.cache(), origin, cx.now);
+        self.windows.get_or_insert(log.cache(), origin, cx.now);
         self.start_ticking(cx);
         if let Some(cursor) = self.cursor(node, origin) {
             cursor.unsent.insert_range(first, last);

@@ -85,6 +85,9 @@ impl FlowControl {
         let Some(first) = ids.find(|id| !(is_library && self.reply_now(cx, log, node, *id))) else {
             return;
         };
+        if !is_library {
+            self.windows.open(log.cache(), origin, cx.now);
+        }
         self.queue_unsent(cx, log, node, origin, (first.sequence, last));
         if let Some(cursor) = self.cursor(node, origin) {
             cursor.requested = cursor.requested.max(last);

@@ -80,7 +80,7 @@ impl Shutdown {
         node: NodeId,
     ) {
         if self.has_begun
-            && flow.application_origins(log).next().is_some()
+            && flow.application_origins().next().is_some()
             && let Some(link) = flow.links.get_mut(&node)
             && !core::mem::replace(&mut link.knows_of_shutdown, true)
         {
@@ -100,7 +100,7 @@ impl Shutdown {
         links.len() < cx.neighbors.len()
             && 2 * links.count_staying() < links.len()
             && (log.quiet_for(cx.now) < SPREAD_TIME || flow.windows.busy > 0)
-            && flow.application_origins(log).any(|origin| handover.may_hold_last_copy(origin))
+            && flow.application_origins().any(|origin| handover.may_hold_last_copy(origin))
     }
 
     /// The origins for whose acknowledgments the shutdown waits, each with how many are missing.
@@ -113,7 +113,7 @@ impl Shutdown {
         routes: &'a Routes,
     ) -> impl Iterator<Item = (Instance, u64)> {
         let handover = Handover { flow, log, links, routes, me };
-        let origins = flow.application_origins(log).take_while(|_| self.has_begun);
+        let origins = flow.application_origins().take_while(|_| self.has_begun);
         origins
             .map(move |origin| (origin, handover.pending(origin)))
             .filter(|(_, count)| *count > 0)
@@ -134,7 +134,7 @@ impl Shutdown {
         let me = cx.me.instance;
         let handover = Handover { flow, log, links, routes: cx.routes, me };
         // Nobody has been asked to acknowledge the library's messages, so all of them would seem to be lacking.
-        let has_broadcast = flow.application_origins(log).any(|origin| origin == me);
+        let has_broadcast = flow.application_origins().any(|origin| origin == me);
         let lacking = if has_broadcast { handover.lacking(me) } else { Vec::new() };
         let needs_bypass = handover.needs_bypass(&lacking, self.sent_before_lost_link);
 
@@ -148,7 +148,7 @@ impl Shutdown {
         let (children, others): (Vec<_>, _) =
             lacking.into_iter().partition(|it| flow.links.get(&it.node).is_some_and(is_child));
         let bypass = if needs_bypass { others } else { Vec::new() };
-        let origins = flow.application_origins(log).filter(|origin| *origin != me);
+        let origins = flow.application_origins().filter(|origin| *origin != me);
         let forwarded = origins.flat_map(|origin| handover.lacking(origin)).collect();
         let history = flow.take_history();
 
@@ -170,8 +170,8 @@ impl Shutdown {
 
 impl FlowControl {
     /// The origins with a flow, except those of which only messages of the library were queued.
-    fn application_origins(&self, log: &Log) -> impl Iterator<Item = Instance> {
-        self.windows.all.keys().copied().filter(|origin| log.seen().traffic(*origin).is_some())
+    fn application_origins(&self) -> impl Iterator<Item = Instance> {
+        self.windows.all.iter().filter(|(_, flow)| flow.has_application).map(|(origin, _)| *origin)
     }
 
     /// How many messages wait to be sent to the neighbors that are not skipped.

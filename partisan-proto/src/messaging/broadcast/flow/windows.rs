@@ -29,9 +29,11 @@ pub(crate) struct Windows {
     pub(super) is_serving_backlog: bool,
 }
 
-/// The state for an origin whose application has broadcast recently.
+/// The state for an origin whose application has broadcast recently, or whose messages a neighbor has requested.
 #[derive(Debug, Hash)]
 pub(super) struct Flow {
+    /// False while it only queues requested messages of the library.
+    pub(super) has_application: bool,
     pub(super) pins: Pins,
     /// Follows the pinned weight.
     pub(super) gauge: Gauge,
@@ -125,8 +127,19 @@ impl Windows {
         self.changed.insert(origin);
     }
 
-    /// The flow of an origin. It is created if necessary, as for a request for earlier messages.
+    /// The flow for the messages of an origin's application. It is created if necessary.
     pub(super) fn open(&mut self, cache: &Cache, origin: Instance, now: Instant) -> &mut Flow {
+        let flow = self.get_or_insert(cache, origin, now);
+        flow.has_application = true;
+        flow
+    }
+
+    pub(super) fn get_or_insert(
+        &mut self,
+        cache: &Cache,
+        origin: Instance,
+        now: Instant,
+    ) -> &mut Flow {
         self.all.entry(origin).or_insert_with(|| Flow::new(cache.pins_for(origin), now).into())
     }
 
@@ -261,6 +274,7 @@ impl Windows {
 impl Flow {
     fn new(pins: Pins, now: Instant) -> Self {
         Self {
+            has_application: false,
             period: (now, pins.end()),
             pins,
             max_frame: 0,
