@@ -23,7 +23,7 @@ fn requested() -> (Net, Vec<MessageId>) {
     net.connect(HOLDER, JOINER);
     let has_request = (0..1_000).any(|_| {
         net.advance(ms(1));
-        net.peers[HOLDER].engine().flow.unsent() > 0
+        net.peers[HOLDER].engine().flow.queued(net.instance(HOLDER)) > 0
     });
     assert!(has_request);
     net.filter = Box::new(|from, _, _| from != JOINER);
@@ -42,6 +42,14 @@ fn a_request_is_served_when_the_lane_opens() {
     let (mut net, ids) = requested();
     net.advance(Duration::from_secs(1));
     assert_eq!(count_after_opening(net, &ids), ids.len());
+}
+
+#[test]
+fn a_shutdown_does_not_wait_for_requested_messages_of_the_library() {
+    let (mut net, _) = requested();
+    net.run(HOLDER, |broadcasts, cx| broadcasts.begin_shutdown(cx));
+    let routes = &net.nodes[HOLDER].routes;
+    assert_eq!(net.peers[HOLDER].broadcasts.unsent(net.instance(HOLDER), routes), 0);
 }
 
 #[test]
