@@ -544,8 +544,8 @@ mod tests {
     use super::*;
     use crate::config::driver::DriverConfig;
     use bytes::BytesMut;
-    use partisan_proto::types::{ConnectionId, MonitorId, Serial};
-    use partisan_proto::wire::{ControlMessage, Decoded, ProcessMessage};
+    use partisan_proto::types::{ConnectionId, Incarnation, MonitorId, ProcessId, Serial};
+    use partisan_proto::wire::{ControlMessage, Decoded, Destination, ProcessMessage};
     use partisan_proto::{ChannelId, NodeId};
     use std::future::Future;
     use std::io::IoSlice;
@@ -563,6 +563,20 @@ mod tests {
 
     fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
         future.poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn a_record_is_classified_as_the_core_classifies_its_bytes() {
+        // The head of a record, and the mark of an event.
+        let record = [&[0x70][..], &[0; 30], b"\xffte\x01\x9d\xc4\xe7\xb1"].concat();
+        let (node, birth) = (NodeId::from_u64(1), Incarnation(1));
+        let forwarder = ProcessId { node, birth, serial: Serial(1) };
+        let header = &AppHeader { destination: Destination::of(&forwarder.into()) };
+        let classify = |payload| {
+            let outgoing = Outgoing::App { header, payload, may_relay: false };
+            (outgoing.share(), outgoing.is_unreported_message())
+        };
+        assert_eq!(classify(Payload::Record(&record)), classify(Payload::Borrowed(&record)));
     }
 
     #[test]
