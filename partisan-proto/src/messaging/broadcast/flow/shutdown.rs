@@ -174,15 +174,10 @@ impl FlowControl {
         self.windows.all.iter().filter(|(_, flow)| flow.has_application).map(|(origin, _)| *origin)
     }
 
-    /// How many queued messages a shutdown waits for. A neighbor can get those of the library from other nodes.
+    /// How many messages wait to be sent to the neighbors that are not skipped.
     pub(crate) fn unsent(&self) -> u64 {
-        self.application_origins().map(|origin| self.queued(origin)).fold(0, u64::saturating_add)
-    }
-
-    /// How many messages of an origin wait to be sent to the neighbors that are not skipped.
-    pub(crate) fn queued(&self, origin: Instance) -> u64 {
         let links = self.links.values().filter(|link| !link.meter.is_skipped);
-        let cursors = links.filter_map(|link| link.cursors.get(&origin));
+        let cursors = links.flat_map(|link| link.cursors.values());
         cursors.map(|cursor| cursor.unsent.count()).fold(0, u64::saturating_add)
     }
 

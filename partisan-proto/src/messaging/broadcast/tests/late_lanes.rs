@@ -23,7 +23,7 @@ fn requested() -> (Net, Vec<MessageId>) {
     net.connect(HOLDER, JOINER);
     let has_request = (0..1_000).any(|_| {
         net.advance(ms(1));
-        net.peers[HOLDER].engine().flow.queued(net.instance(HOLDER)) > 0
+        net.peers[HOLDER].engine().flow.unsent() > 0
     });
     assert!(has_request);
     net.filter = Box::new(|from, _, _| from != JOINER);
@@ -44,12 +44,13 @@ fn a_request_is_served_when_the_lane_opens() {
     assert_eq!(count_after_opening(net, &ids), ids.len());
 }
 
+/// Otherwise the last flush would put them all on a slow link, which the close then cuts.
 #[test]
-fn a_shutdown_does_not_wait_for_requested_messages_of_the_library() {
-    let (mut net, _) = requested();
+fn a_shutdown_waits_for_the_requested_messages() {
+    let (mut net, ids) = requested();
     net.run(HOLDER, |broadcasts, cx| broadcasts.begin_shutdown(cx));
     let routes = &net.nodes[HOLDER].routes;
-    assert_eq!(net.peers[HOLDER].broadcasts.unsent(net.instance(HOLDER), routes), 0);
+    assert_eq!(net.peers[HOLDER].broadcasts.unsent(net.instance(HOLDER), routes), ids.len());
 }
 
 #[test]
