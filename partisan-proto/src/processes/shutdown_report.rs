@@ -38,7 +38,7 @@ pub struct ShutdownReport {
 }
 
 impl ShutdownReport {
-    /// Whether nothing was cut.
+    /// Whether nothing was cut. That does not prove delivery: bytes that the OS has accepted count as sent.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         *self == Self { late_messages: self.late_messages, ..Self::default() }
