@@ -14,7 +14,7 @@ mod state;
 
 use std::path::PathBuf;
 
-const LAST_RELEASE: &str = "0.1.12";
+const LAST_RELEASE: &str = "0.2.0";
 
 /// The folder with the frozen files of a release.
 fn release(version: &str) -> PathBuf {

@@ -200,6 +200,7 @@ frozen! {
         struct TimerId { owner number }
         enum Reference { Process Name Request }
         struct SelfDescribing<()> { 0 }
+        struct NotRead<'_> { 0 }
         struct Address { host port }
         struct ChannelSpec { name parallelism }
         enum Host { Ip Name }
