@@ -15,6 +15,7 @@ mod keys;
 mod local;
 pub mod mesh;
 mod order;
+mod overdrafts;
 pub(crate) mod partition;
 pub(crate) mod payloads;
 mod pings;

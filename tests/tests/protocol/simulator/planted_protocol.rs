@@ -195,6 +195,14 @@ fn a_send_queue_without_a_bound_is_found() {
     find(Bug::IgnoresFullQueue, &runs, ViolationKind::Flooded, &["long message"]);
 }
 
+/// Timers and crashed actors may overfill a queue, which must not hide a flood of other messages.
+#[test]
+#[ignore = "long tier"]
+fn a_send_queue_without_a_bound_is_found_among_processes() {
+    let runs = mesh(3, Load::Processes, &[LongMessage]);
+    find(Bug::IgnoresFullQueue, &runs, ViolationKind::Flooded, &["long message"]);
+}
+
 #[test]
 #[ignore = "long tier"]
 fn a_timer_that_outlives_its_connection_is_found() {
