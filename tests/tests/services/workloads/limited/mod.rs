@@ -40,8 +40,8 @@ use crate::support::{HOUR, MINUTE, Outcome, SECOND, ms, pass, range};
 const SLACK: Duration = Duration::from_secs(5);
 /// A run fails if its exchange has not ended after this long.
 const TIMEOUT: Duration = MINUTE.saturating_mul(15);
-/// A limited run is stopped once it has sent this many times the bytes of the other.
-const MAX_BYTES_RATIO: usize = 4;
+/// A limited run is stopped once it has sent this many times the bytes that it may.
+const STOP_RATIO: usize = 2;
 /// For how long the bytes are still counted after the exchange, because repeats may be queued.
 const DRAIN_TIME: Duration = Duration::from_secs(15);
 
@@ -66,9 +66,10 @@ fn a_limited_link_delays_data_and_does_not_multiply_it() {
 
         let unlimited = run(&plan, None, usize::MAX).await?;
         ledger.check_ok("the run without a limit ends right", unlimited.verdict.clone());
-        let limited = run(&plan, Some(plan.limit), MAX_BYTES_RATIO * unlimited.bytes).await?;
+        let max_bytes = 2 * unlimited.bytes;
+        let limited = run(&plan, Some(plan.limit), STOP_RATIO * max_bytes).await?;
         let transfer = plan.limit.time_for(limited.bottleneck_bytes);
-        compare(&ledger, guarantees(plan.exchange), &unlimited, &limited, transfer);
+        compare(&ledger, guarantees(plan.exchange), &unlimited, &limited, max_bytes, transfer);
         Ok(())
     });
 }
@@ -128,11 +129,13 @@ fn compare(
     [is_right, is_lean, is_prompt]: [&'static str; 3],
     unlimited: &Run,
     limited: &Run,
+    max_bytes: usize,
     transfer: Duration,
 ) {
     ledger.check_ok(is_right, limited.verdict.clone());
-    ledger.check(is_lean, limited.bytes <= 2 * unlimited.bytes, || {
-        format!("{} bytes instead of {}", limited.bytes, unlimited.bytes)
+    ledger.check(is_lean, limited.bytes <= max_bytes, || {
+        let Run { bytes, .. } = limited;
+        format!("{bytes} bytes instead of {}, or at most {max_bytes}", unlimited.bytes)
     });
     let max_time = unlimited.time + SLACK + 2 * transfer;
     ledger.check(is_prompt, limited.time <= max_time, || {

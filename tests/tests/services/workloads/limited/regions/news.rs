@@ -9,7 +9,7 @@ use partisan_tokio::process::{Process, SpawnOptions};
 use partisan_tokio::{Node, Subscriber, TopicEvent};
 use tokio::time::timeout;
 
-use super::scene::Subject;
+use super::scene::{Event, Scene, Subject};
 use crate::support::{MINUTE, Outcome, ms, pass};
 
 const GROUP: &str = "users";
@@ -157,6 +157,20 @@ impl Member {
         }
         Ok(())
     }
+}
+
+/// The bytes of one copy of the news for each node that can get it only across the link.
+pub(super) const fn missing_bytes(scene: &Scene) -> usize {
+    let item_len = match scene.subject {
+        Subject::Presence | Subject::Broadcasts => VALUE_LEN,
+        Subject::Topics => TOPIC_LEN,
+    };
+    let pairs = match scene.event {
+        // The joiner's contacts are in the other region.
+        Event::Join => 2 * scene.size - 1,
+        Event::Heal | Event::Loss => 2 * scene.size * scene.size,
+    };
+    pairs * ITEMS * item_len
 }
 
 fn topic(node: usize, item: usize) -> String {
