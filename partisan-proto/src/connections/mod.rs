@@ -138,7 +138,7 @@ pub(crate) use {
     shares::LaneShares,
 };
 
-pub(crate) use self::handshake::DiscoveryFlag;
+use self::handshake::DiscoveryFlag;
 pub(crate) use self::unconfirmed::is_message_probe;
 
 use alloc::boxed::Box;

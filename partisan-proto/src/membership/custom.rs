@@ -31,7 +31,7 @@ use core::ops::Range;
 use super::pluggable::strategy::Saved;
 use crate::interface::{Action, Context, Snapshot};
 use crate::types::{Incarnation, NodeId, SnapshotError, read_whole};
-use crate::wire::{ControlMessage, Entry, write_custom};
+use crate::wire::{ControlMessage, Entry, is_reserved_name, write_custom};
 
 /// The maximum size of a custom manager's or strategy's persistent state, in bytes.
 pub const MAX_CUSTOM_STATE: usize = 1 << 20;
@@ -46,6 +46,10 @@ impl Context<'_> {
     /// # Errors
     /// Returns a [`CustomError`] if the value cannot be sent, in which case nothing is sent.
     pub fn send_custom<T: Custom>(&mut self, peer: NodeId, value: &T) -> Result<(), CustomError> {
+        const {
+            let is_reserved = is_reserved_name(T::NAME.as_bytes());
+            assert!(!is_reserved, "choose a `Custom::NAME` that does not begin with `partisan.`");
+        }
         if self.routes.membership_connection(peer).is_none() {
             return Err(CustomError::NotConnected(peer));
         }

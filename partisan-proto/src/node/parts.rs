@@ -6,7 +6,6 @@ use super::first_join::FirstJoin;
 use super::optional::Optional;
 use super::process_host::HOST_TICKET;
 use super::transport::NodeTransport;
-use crate::connections::DiscoveryFlag;
 use crate::connections::{FlowChange, Need, Source};
 use crate::interface::declaration::is_unreported_message;
 use crate::interface::{
@@ -24,7 +23,9 @@ use crate::types::{
     ChannelId, CommandError, ConnectionId, ExitReason, Instance, NodeId, RequestId, Serial, Ticket,
     TimerId,
 };
-use crate::wire::{ControlMessage, Destination, FlowMessage, Frame, ProcessMessage, RelayedFrame};
+use crate::wire::{
+    ControlMessage, Destination, DiscoveryBegan, FlowMessage, Frame, ProcessMessage, RelayedFrame,
+};
 
 /// The components of a node, borrowed for one step.
 pub(super) struct Parts<'a> {
@@ -309,12 +310,14 @@ impl Parts<'_> {
             ControlMessage::OnDemand(message) => {
                 transport.connections.on_demand_message(cx, self.optional, from.node, *message);
             }
-            status if Broadcasts::is_status(cx.routes, from.node, &status) => {
+            status if Broadcasts::is_status(&status) => {
                 self.broadcast.receive_status(cx, from.node, status);
             }
-            retraction if DiscoveryFlag::is_retraction(cx, from.node, &retraction) => {
+            retraction if retraction.is::<DiscoveryBegan>() => {
                 transport.connections.discovery().on_retraction(cx, from.node);
             }
+            // The manager would take a message of the library for that of another manager.
+            other if !other.is_for_manager() => {}
 
             // Drop a manager message that the peer sent before it learned that the session had left
             // the overlay.

@@ -117,17 +117,18 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
                 self.connections.on_flow(cx, peer.node, message);
                 self.broadcast.on_drained(cx, peer.node);
             }
-            Frame::Control(status) if Broadcasts::is_status(cx.routes, peer.node, &status) => {
+            Frame::Control(status) if Broadcasts::is_status(&status) => {
                 self.broadcast.receive_status(cx, peer.node, status);
             }
-            Frame::Control(message) => {
+            Frame::Control(message) if message.is_for_manager() => {
                 // The manager returns an error for a message that belongs to another manager.
                 let outcome = self.manager.receive(cx, peer, message);
                 if outcome.is_err() {
                     self.connections.on_manager_mismatch(cx, peer.node);
                 }
             }
-            // `Connections` has already rejected all other frames.
+            // Other control messages are for parts that an overlay lacks, and `Connections` has already
+            // rejected all other frames.
             _ => {}
         }
     }

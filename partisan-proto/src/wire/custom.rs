@@ -55,7 +55,8 @@ pub const MAX_CUSTOM_MESSAGE: usize = 60 << 10;
 pub trait Custom: Serialize + DeserializeOwned {
     /// The type tag that is sent with each value, so that another overlay cannot misinterpret it.
     /// A name longer than [`MAX_CUSTOM_NAME`] bytes is a compile error. Names that begin with
-    /// `partisan.` are reserved for the messages of later releases.
+    /// `partisan.` are reserved for the library: no manager receives such a message, so sending one
+    /// with [`Context::send_custom`](crate::interface::Context::send_custom) is a compile error too.
     const NAME: &'static str;
 }
 
@@ -120,6 +121,25 @@ impl ControlMessage {
         }
         Err(Box::new(self))
     }
+
+    /// Whether this is a custom message with the name of `T`.
+    pub(crate) fn is<T: Custom>(&self) -> bool {
+        matches!(self, Self::Custom(message) if *message.name == *T::NAME.as_bytes())
+    }
+
+    /// Whether this is a manager's message. The library's own are not, including unknown ones of a later release.
+    pub(crate) fn is_for_manager(&self) -> bool {
+        match self {
+            Self::Gossip(_) | Self::HyParView(_) | Self::Scamp(_) | Self::Star(_) => true,
+            Self::Custom(message) => !is_reserved_name(&message.name),
+            _ => false,
+        }
+    }
+}
+
+/// Whether a [`Custom::NAME`] belongs to the library.
+pub(crate) const fn is_reserved_name(name: &[u8]) -> bool {
+    matches!(name.first_chunk(), Some(b"partisan."))
 }
 
 /// Encodes a value in at most `max` bytes.

@@ -97,10 +97,10 @@ pub use control::{
     Accept, Confirm, ControlMessage, Delta, Digest, Entry, GoodbyeReason, Gossip,
     MAX_CONTROL_FRAME, MAX_DELTA, MAX_SUMMARY, Presence, Proof, Request, Summary, SummaryEntry,
 };
-pub(crate) use custom::write_custom;
 pub use custom::{
     Custom, CustomError, CustomMessage, FEATURE_CUSTOM, MAX_CUSTOM_MESSAGE, MAX_CUSTOM_NAME,
 };
+pub(crate) use custom::{is_reserved_name, write_custom};
 pub use delivery::{
     Acknowledgement, CausalHeader, Dependency, Elsewhere, InOrder, MAX_DEPENDENCIES, MAX_RANGES,
     NewestHeader, ReliableHeader, Terms,

@@ -9,7 +9,7 @@ use core::mem;
 
 use crate::interface::{Context, Notification};
 use crate::types::{Instant, NodeId};
-use crate::wire::{ControlMessage, Custom, DiscoveryBegan, HAS_DISCOVERY, HAS_NO_DISCOVERY};
+use crate::wire::{ControlMessage, DiscoveryBegan, HAS_DISCOVERY, HAS_NO_DISCOVERY};
 
 /// Whether this node has begun a discovery. That still counts after it has ended, because the
 /// discovery has joined its successor by then.
@@ -61,12 +61,6 @@ impl DiscoveryFlag {
         {
             cx.send_in_session(node, message);
         }
-    }
-
-    /// Whether a message is a [`DiscoveryBegan`], and not that of an older custom manager.
-    pub(crate) fn is_retraction(cx: &Context<'_>, from: NodeId, message: &ControlMessage) -> bool {
-        matches!(message, ControlMessage::Custom(it) if *it.name == *DiscoveryBegan::NAME.as_bytes())
-            && cx.routes.has_feature(from, HAS_DISCOVERY | HAS_NO_DISCOVERY)
     }
 
     pub(crate) fn on_retraction(&self, cx: &mut Context<'_>, node: NodeId) {

@@ -6,7 +6,7 @@ use crate::connections::table::Stage;
 use crate::connections::{Connections, Slot, Source};
 use crate::interface::{Context, DialError, Notification};
 use crate::types::{ChannelId, CloseReason, ConnectionId, Misbehaviour, NodeId};
-use crate::wire::{ADDRESS_HANDLER_ID, ControlMessage, FlowMessage, Frame};
+use crate::wire::{ADDRESS_HANDLER_ID, ControlMessage, FlowMessage, Frame, SecretProofs};
 
 impl Connections {
     /// Handles a frame if it concerns the connection itself. Returns any other frame for the node
@@ -44,7 +44,7 @@ impl Connections {
             Frame::Control(ControlMessage::Pong { id: ping }) => self.engine.on_pong(cx, id, ping),
             // Only a driver can check certificates.
             Frame::Control(ControlMessage::Certificate(_)) => {}
-            Frame::Control(message) if self.is_secret_proofs(id, &message) => {
+            Frame::Control(message) if message.is::<SecretProofs>() => {
                 self.on_secret_proofs(cx, id, message);
             }
 

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use crate::connections::Connections;
 use crate::interface::{Context, Timer};
 use crate::types::{CloseReason, ConnectionId, Refusal};
-use crate::wire::{ControlMessage, Custom, Frame, SecretProofs};
+use crate::wire::{ControlMessage, Frame};
 
 impl Connections {
     /// The caller must let [`Timer::Secrets`] expire, after the driver has supplied the new keys.
@@ -31,12 +31,6 @@ impl Connections {
                 self.engine.abort(cx, id, CloseReason::Refused(Refusal::Secret));
             }
         }
-    }
-
-    /// Whether a message is a [`SecretProofs`], and not that of an older custom manager.
-    pub(super) fn is_secret_proofs(&self, id: ConnectionId, message: &ControlMessage) -> bool {
-        matches!(message, ControlMessage::Custom(it) if *it.name == *SecretProofs::NAME.as_bytes())
-            && self.engine.table.vouchers.get(&id).is_some_and(|voucher| voucher.is_renewable)
     }
 
     /// Keeps the peer's proofs, because this node may get their secret only later.

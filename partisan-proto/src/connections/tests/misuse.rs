@@ -1,6 +1,7 @@
 //! Peers that break the protocol, and limits that are reached.
 
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -14,8 +15,8 @@ use crate::types::{
     Refusal,
 };
 use crate::wire::{
-    Accept, BASELINE_FEATURES, Confirm, ControlMessage, Destination, Frame, Gossip, Hello, Role,
-    VersionRange,
+    Accept, BASELINE_FEATURES, Bounded, Confirm, ControlMessage, CustomMessage, Destination, Frame,
+    Gossip, Hello, Role, VersionRange,
 };
 use crate::{Action, Event, Notification, Outbox};
 
@@ -250,6 +251,21 @@ fn each_protocol_violation_closes_an_open_connection() {
         let notes = raw.net.take_notes(0);
         assert!(notes.iter().any(|note| matches!(note, Notification::PeerMisbehaved { .. })));
         assert_eq!(raw.net.node(0).routes().peers().count(), 0);
+    }
+}
+
+#[test]
+fn no_message_of_the_library_is_taken_for_that_of_another_manager() {
+    let library = ["flow", "ages", "fetch", "discovery", "secrets", "of-a-later-release"];
+    for name in library.map(|it| format!("partisan.{it}")).into_iter().chain(["ring".into()]) {
+        let is_of_library = name != "ring";
+        let name = Bounded::from_first(name.bytes());
+        let message = CustomMessage { name, content: Bounded::default() };
+
+        // This peer announces no optional feature, as if its session had just ended.
+        let mut raw = RawPeer::open();
+        raw.send_frame(Frame::Control(ControlMessage::Custom(message.into())));
+        assert_eq!(raw.net.node(0).counters().misbehaved == 0, is_of_library);
     }
 }
 

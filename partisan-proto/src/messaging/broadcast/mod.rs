@@ -218,8 +218,7 @@ use crate::types::{
     Seed,
 };
 use crate::wire::{
-    AgeMessage, BroadcastMessage, ControlMessage, Custom, FEATURE_FETCH, FetchMessage, FlowStatus,
-    PlumtreeMessage,
+    AgeMessage, BroadcastMessage, ControlMessage, FetchMessage, FlowStatus, PlumtreeMessage,
 };
 
 /// A node's broadcast component. Until the [`Engine`] is allocated on first use, it holds little
@@ -395,10 +394,8 @@ impl Broadcasts {
     }
 
     /// Whether a peer's custom message is a status of flow control, or about ages or fetches.
-    pub(crate) fn is_status(routes: &Routes, from: NodeId, message: &ControlMessage) -> bool {
-        is_named(message, FlowStatus::NAME)
-            || is_named(message, AgeMessage::NAME)
-            || (is_named(message, FetchMessage::NAME) && routes.has_feature(from, FEATURE_FETCH))
+    pub(crate) fn is_status(message: &ControlMessage) -> bool {
+        message.is::<FlowStatus>() || message.is::<AgeMessage>() || message.is::<FetchMessage>()
     }
 
     /// Handles a message for which [`Broadcasts::is_status`] holds.
@@ -523,8 +520,4 @@ impl Hash for Broadcasts {
             (&active.engine, &active.resources.counters).hash(state);
         }
     }
-}
-
-fn is_named(message: &ControlMessage, name: &str) -> bool {
-    matches!(message, ControlMessage::Custom(custom) if *custom.name == *name.as_bytes())
 }

@@ -2,6 +2,7 @@
 //! and nothing may be reported in the same run without it.
 
 use bytes::Bytes;
+use clap::ValueEnum;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, StaticConfig};
 use partisan_proto::interface::{Change, Context, Timer};
 use partisan_proto::internals::wire::{
@@ -16,9 +17,10 @@ use partisan_proto::{
 };
 use partisan_sim::check::{self, Violation, ViolationKind, mesh};
 use partisan_sim::internals::check::{Partitions, hyparview};
-use partisan_sim::run::workload::Work;
+use partisan_sim::run::fault::FaultClass;
+use partisan_sim::run::workload::{Load, Work};
 use partisan_sim::world::{Happened, Step};
-use partisan_sim::{InFlight, Verdict, World, WorldOptions};
+use partisan_sim::{InFlight, Scenario, Verdict, World, WorldOptions};
 
 /// Three connected nodes with all checkers.
 fn cluster() -> World {
@@ -57,6 +59,23 @@ fn a_run_without_an_injected_bug_has_no_violations() {
     send_numbered_messages(&mut world);
     assert_eq!(world.deliveries(1).len(), 20);
     assert_eq!(world.violations(), []);
+}
+
+/// The violations of `partisan-sim replay --faults all` in a full mesh.
+fn replay(seed: u64, nodes: usize, load: Load) -> Vec<Violation> {
+    let faults = FaultClass::value_variants().to_vec();
+    Scenario { seed, nodes, load, faults, bootstrap: None, ..Scenario::default() }.run().violations
+}
+
+#[test]
+fn a_timer_that_overfills_a_send_queue_is_no_flood() {
+    assert_eq!(replay(7_000_073, 3, Load::Processes), []);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_fetch_from_a_removed_peer_is_not_taken_for_a_message_of_another_manager() {
+    assert_eq!(replay(9_000_082, 14, Load::Churn), []);
 }
 
 #[test]

@@ -334,9 +334,7 @@ impl Net {
                 self.nodes[to].routes.resume(from.node, receiver);
                 self.run(to, |broadcasts, cx| broadcasts.on_drained(cx, from.node));
             }
-            Frame::Control(status)
-                if Broadcasts::is_status(&self.nodes[to].routes, from.node, &status) =>
-            {
+            Frame::Control(status) if Broadcasts::is_status(&status) => {
                 self.run(to, |broadcasts, cx| broadcasts.receive_status(cx, from.node, status));
             }
             other => panic!("{other:?}"),
