@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Outcome;
-use crate::journal::{Feature, Incarnation, Item, Position, Record, Side, Status};
+use crate::journal::{Feature, Incarnation, Item, Position, Record, Status, Way};
 use crate::tally::Tally;
 
 #[derive(Default)]
@@ -41,10 +41,8 @@ struct Running {
     last_gap: Position,
     /// Earlier plain messages of that sender may be lost.
     last_monitor: BTreeMap<Incarnation, Position>,
-    /// When the latest publication of each sender began that has reached this node's pattern.
-    matched: BTreeMap<Incarnation, Position>,
-    /// When the pattern was last refused and for which node, unless it has worked since.
-    pattern_refusal: Option<(Position, usize)>,
+    /// When the latest value of each way and peer began that this node has decoded.
+    decoded: BTreeMap<(Way, usize), Position>,
 }
 
 /// A time in which a node has certainly held a lease.
@@ -67,8 +65,7 @@ impl Checker {
             missed: BTreeMap::new(),
             last_gap: 0,
             last_monitor: BTreeMap::new(),
-            matched: BTreeMap::new(),
-            pattern_refusal: None,
+            decoded: BTreeMap::new(),
         };
         self.running.insert(incarnation.node, running);
     }
@@ -103,11 +100,7 @@ impl Checker {
                 running.last_gap = now;
                 self.tally.row(Feature::Topics).reports += 1;
             }
-            Record::Matched(item) => {
-                running.matched.insert(item.sender, item.began);
-                running.pattern_refusal = None;
-            }
-            Record::PatternRefused(node) => running.pattern_refusal = Some((now, node)),
+            Record::Decoded { way, peer, began } => _ = running.decoded.insert((way, peer), began),
             Record::MonitorFired(node) => {
                 if let Some(receiver) = self.running.get_mut(&node) {
                     receiver.last_monitor.insert(author, now);
@@ -147,9 +140,12 @@ impl Checker {
                 let members = Vec::from_iter(node.members.iter().map(ToString::to_string));
                 unmet.push(format!("wrong group: {receiver} lists {}", members.join(", ")));
             }
-            if cfg!(test) && receiver.side == Side::New && !self.is_pattern_right(node, since) {
-                unmet
-                    .push(format!("the pattern of {receiver} neither works nor names an old node"));
+            for peer in all.iter().filter(|peer| **peer != receiver) {
+                let is_stalled = |way: &&Way| node.decoded.get(&(**way, peer.node)) <= Some(&since);
+                let stalled = Way::ALL.iter().filter(is_stalled);
+                unmet.extend(
+                    stalled.map(|way| format!("no progress: {way:?} from {peer} to {receiver}")),
+                );
             }
             for feature in Feature::ALL {
                 for &sender in all.iter().filter(|sender| **sender != receiver) {
@@ -170,28 +166,6 @@ impl Checker {
             }
         }
         unmet
-    }
-
-    /// Whether, after `since`, a node's pattern has heard all nodes, or was refused for one of the old build.
-    fn is_pattern_right(&self, node: &Running, since: Position) -> bool {
-        match node.pattern_refusal {
-            Some((at, old)) => {
-                at > since
-                    && self.running.get(&old).is_some_and(|it| it.incarnation.side == Side::Old)
-            }
-            None => {
-                self.running.values().all(|it| node.matched.get(&it.incarnation) > Some(&since))
-            }
-        }
-    }
-
-    /// The end of a line that says whether patterns work. It is empty if no node has one.
-    pub(crate) fn describe_patterns(&self) -> String {
-        match self.running.values().find_map(|node| node.pattern_refusal) {
-            Some((_, old)) => format!(", and patterns are refused for n{old}"),
-            None if self.running.values().all(|node| node.matched.is_empty()) => String::new(),
-            None => ", and patterns work".into(),
-        }
     }
 
     /// Writes off the reported losses before `since`, so that no report counts twice.

@@ -217,6 +217,7 @@ impl Cluster {
             // Each start of a voter takes this long.
             "leases.length = '4s'".into(),
             self.overlay.setting().into(),
+            "config.broadcast.handlers.mirror.store = 'application'".into(),
         ];
         if self.security == Security::Secret {
             lines.push("config.secret = 'the secret of the rolling upgrade'".into());

@@ -38,10 +38,12 @@ pub(crate) enum Record {
     Missed(Feature, u64),
     /// The subscriber of the topic was told that it may have lost items.
     Gap,
-    /// The subscriber of a pattern has got this publication.
-    Matched(Item),
-    /// A pattern was refused or ended, because the given node runs a release without patterns.
-    PatternRefused(usize),
+    /// A value that began at this position has come from the node `peer`, or has returned from it.
+    Decoded {
+        way: Way,
+        peer: usize,
+        began: Position,
+    },
     /// The monitor of the process that takes plain messages on the given node has fired.
     MonitorFired(usize),
     /// The members of the group have changed.
@@ -96,6 +98,28 @@ pub(crate) enum Feature {
     Keyed,
 }
 
+/// A way to send a typed value that no [`Feature`] covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Way {
+    Cast,
+    Timer,
+    Relay,
+    SelfDescribing,
+    Pattern,
+    /// A group's offer, which travels inside a message of the library.
+    Offer,
+    /// A write to a replicated store.
+    Store,
+    /// The argument of a spawn.
+    Spawn,
+    /// The header of a stream.
+    Stream,
+    /// The error of a function.
+    Error,
+    /// A call to the keyed router of the peer.
+    Router,
+}
+
 /// A node from one start to its stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Incarnation {
@@ -124,6 +148,22 @@ pub(crate) struct Reader {
     position: Position,
     /// The part of a line that has been read so far.
     line: String,
+}
+
+impl Way {
+    pub(crate) const ALL: [Self; 11] = [
+        Self::Cast,
+        Self::Timer,
+        Self::Relay,
+        Self::SelfDescribing,
+        Self::Pattern,
+        Self::Offer,
+        Self::Store,
+        Self::Spawn,
+        Self::Stream,
+        Self::Error,
+        Self::Router,
+    ];
 }
 
 impl Writer {

@@ -9,11 +9,9 @@ mod cluster;
 mod journal;
 mod log;
 mod node;
-// `cargo test` builds the present code, and `.ci/with-release` builds a release.
-#[cfg(test)]
-mod patterns;
 mod tally;
 mod traffic;
+mod ways;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -98,8 +96,7 @@ fn upgrade_and_roll_back(old: &Path, overlay: Overlay, security: Security) -> Ou
                 cluster.stop(node)?;
                 cluster.start(node, side)?;
                 cluster.settle()?;
-                let patterns = cluster.checker().describe_patterns();
-                report(&format!("n{node} runs the {side} build{patterns}"));
+                report(&format!("n{node} runs the {side} build"));
             }
         }
 

@@ -21,9 +21,7 @@ use partisan_tokio::{
 use tokio::time::sleep;
 
 use crate::journal::{Feature, Item, Record, Status, Writer};
-#[cfg(test)]
-use crate::patterns::follow as follow_patterns;
-use crate::{Outcome, node};
+use crate::{Outcome, node, ways};
 
 /// The interval between two items of one feature for one peer.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(80);
@@ -73,6 +71,7 @@ pub(crate) async fn start(
     let host = application.clone();
     let keyed = Keyed::start(&leases, KeyedOptions::new("keys")?, move |it| host.activate(it));
     let keyed = keyed.await?;
+    let other_ways = ways::start(node, &leases, application.journal.clone(), nodes).await?;
     application.journal.record(&Record::Subscribed);
 
     Ok(async move {
@@ -94,15 +93,10 @@ pub(crate) async fn start(
             application.receive_broadcasts(broadcasts),
             application.receive_publications(subscriber),
             application.follow_members(&group),
-            follow_patterns(&application.node, &application.journal, nodes),
+            other_ways,
         )?;
         Ok(())
     })
-}
-
-#[cfg(not(test))]
-fn follow_patterns(_: &Node, _: &Writer, _: usize) -> impl Future<Output = Outcome> {
-    std::future::pending()
 }
 
 impl Application {
