@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::limited::{Check, Limited, Shape};
 use super::serialized::write_recorded;
+use super::trailer::without_trailer;
 
 /// The error of a value that was written as another type. Postcard has no variant of its own for that.
 pub(crate) const MISMATCH: postcard::Error = postcard::Error::DeserializeBadCrc;
@@ -135,7 +136,7 @@ impl Fingerprint {
         let variant_count = Cell::new(if written.is_some() { 0 } else { VARIANTS });
         let recorder = Recorder { variants, variant_count, ..Recorder::default() };
 
-        let mut from = postcard::Deserializer::from_bytes(bytes);
+        let mut from = postcard::Deserializer::from_bytes(without_trailer(bytes));
         let check = Checker { recorder: &recorder, shape: Shape::Sequence, position: 0 };
         let value = T::deserialize(Limited::checking(&mut from, check));
         if recorder.has_moved_variant.get() {

@@ -32,8 +32,9 @@ mod spec;
 pub(crate) mod sync;
 mod time;
 mod trace;
+pub(crate) mod trailer;
 pub(crate) mod usage;
-mod whole;
+pub(crate) mod whole;
 
 pub use bounded::Bounded;
 pub use channels::{ChannelOptions, Channels, Compression, MAX_CHANNELS, MAX_PARALLELISM};
@@ -66,5 +67,6 @@ pub use serialized::{write_behind, write_whole};
 pub use spec::{Address, ChannelSpec, Host, MAX_ADDRESSES, MAX_TAGS, Member, NodeSpec};
 pub use time::{Duration, Instant};
 pub use trace::TraceParent;
-pub(crate) use whole::read_flat;
+pub(crate) use trailer::{FEATURE_TRAILERS, without_trailer};
 pub use whole::read_whole;
+pub(crate) use whole::{read_flat, read_unmarked};

@@ -3,17 +3,32 @@
 use serde::Deserialize;
 
 use super::limited::Limited;
+use super::trailer::without_trailer;
 
-/// Deserializes a postcard value, which must consume all of the bytes.
+/// Deserializes a postcard value, which must consume all of the bytes, apart from a trailer that a node of the
+/// next release has written.
 ///
 /// The format contains no type names, so a value that was written as another type of the same shape
 /// also decodes.
+///
+/// A trailer is recognized by the last six bytes. A value without one that ends in bytes or a float ends like that
+/// by chance once in 2^42, and is then refused. If others choose those bytes, and you store them, read them with
+/// `postcard::from_bytes`.
 ///
 /// # Errors
 /// The bytes have another shape, or bytes remain after the value. A value with more than 512 levels,
 /// or one that would take more than 1 MiB of stack, is [`postcard::Error::SerdeDeCustom`].
 #[doc(alias = "deserialize")]
 pub fn read_whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
+    read_unmarked(without_trailer(bytes))
+}
+
+/// Like [`read_whole`], for bytes that never have a trailer, such as stored state and the keys of a store. They
+/// decode even if they end like one.
+///
+/// # Errors
+/// As [`read_whole`].
+pub fn read_unmarked<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
     let mut from = postcard::Deserializer::from_bytes(bytes);
     let value = T::deserialize(Limited::new(&mut from))?;
     match from.finalize()? {

@@ -11,7 +11,8 @@ use crate::connections::peers::Peers;
 use crate::connections::proof::{AuthState, Prover};
 use crate::interface::{Context, Me, Notification};
 use crate::types::{
-    ChannelId, Epoch, Incarnation, Instance, Misbehaviour, NodeId, NodeSpec, Nonces, Refusal, Seed,
+    ChannelId, Epoch, FEATURE_TRAILERS, Incarnation, Instance, Misbehaviour, NodeId, NodeSpec,
+    Nonces, Refusal, Seed,
 };
 use crate::wire::{
     BASELINE_FEATURES, FEATURE_BROADCAST_BATCHES, FEATURE_FETCH, FEATURE_FINGERPRINTS,
@@ -104,6 +105,7 @@ impl Identity {
                 | FEATURE_FETCH
                 | FEATURE_FINGERPRINTS
                 | FEATURE_SECRET_PROOFS
+                | FEATURE_TRAILERS
                 | u64::from(of.dial_kind)
                 | self.discovery.features(cx)
                 | if config.on_demand.enabled { FEATURE_ON_DEMAND } else { 0 }

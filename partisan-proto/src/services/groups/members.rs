@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::{Choice, GROUP_NAMES, GroupCounts, Recipient};
 use crate::interface::marked::Mark;
 use crate::processes::behaviour::{Never, Protocol};
-use crate::types::{Bounded, NodeId, NotWritten, ProcessId, ProcessName, read_whole, write_whole};
+use crate::types::{
+    Bounded, NodeId, NotWritten, ProcessId, ProcessName, read_whole, without_trailer, write_whole,
+};
 
 /// The maximum length of the value of a member, in bytes.
 pub const MAX_VALUE: usize = 4 << 10;
@@ -162,7 +164,7 @@ pub enum MemberReply {
 }
 
 /// The value of a member: at most [`MAX_VALUE`] bytes in the postcard format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[doc(alias("presence", "metadata"))]
 pub struct Value(Bounded<u8, MAX_VALUE>);
 
@@ -208,6 +210,12 @@ impl Value {
     }
 }
 
+impl PartialEq for Value {
+    fn eq(&self, other: &Self) -> bool {
+        without_trailer(&self.0) == without_trailer(&other.0)
+    }
+}
+
 /// A presence update for the follower of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(alias = "presence diff")]
@@ -229,5 +237,18 @@ impl MemberChange {
 
     pub(super) fn write(&self, group: &ProcessName) -> Bytes {
         CHANGE_MARK.write(&(GROUP_NAMES.to_application(group), self))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::trailer::with_trailer;
+
+    #[test]
+    fn values_compare_without_their_trailers() {
+        let checked = |number| Value(Bounded::from_first(with_trailer(&[number], 4)));
+        assert_eq!(checked(21), Value::new(&21_u32).unwrap());
+        assert_ne!(checked(21), checked(22));
     }
 }

@@ -37,7 +37,7 @@ use crate::processes::description::{Decoder, Meaning, MessageKind, Payload};
 use crate::processes::overview::Role;
 use crate::types::{
     Bounded, CallError, Duration, Encoded, ExitReason, NodeId, ProcessId, ReplyTo, read_whole,
-    write_behind, write_whole,
+    without_trailer, write_behind, write_whole,
 };
 
 /// The first byte of a call to any behavior.
@@ -231,7 +231,7 @@ impl Request {
 
 impl KeyedCall<Bytes> {
     fn read(body: &[u8]) -> Option<Self> {
-        let ((key, timeout), call) = postcard::take_from_bytes(body).ok()?;
+        let ((key, timeout), call) = postcard::take_from_bytes(without_trailer(body)).ok()?;
         Some(Self { key, timeout, call: [&[CALL], call].concat().into() })
     }
 
@@ -289,7 +289,8 @@ pub(super) fn answer(cx: &mut ActorContext<'_>, reply_to: ReplyTo, value: &impl 
 /// Encodes the router's answer to a [`KeyedCall`], from the encoded reply of its server.
 pub(super) fn write_outcome(outcome: Result<Bytes, KeyedError>) -> Bytes {
     match outcome {
-        Ok(reply) => [&[OK], &reply[..]].concat().into(),
+        // A trailer is valid only for a value of the same length.
+        Ok(reply) => [&[OK], without_trailer(&reply)].concat().into(),
         Err(error) => write_whole(&Found::Err(error)).unwrap_or_default(),
     }
 }
@@ -297,7 +298,7 @@ pub(super) fn write_outcome(outcome: Result<Bytes, KeyedError>) -> Bytes {
 /// The inverse of [`write_outcome`]. An error that does not decode may be of a call that has run.
 pub(in crate::services) fn read_outcome(answer: &Bytes) -> Result<Bytes, KeyedError> {
     if answer.first() == Some(&OK) {
-        return Ok(answer.slice(1..));
+        return Ok(answer.slice(1..without_trailer(answer).len().max(1)));
     }
     let error = read_whole::<Found>(answer).ok().and_then(Result::err);
     Err(error.unwrap_or_else(|| KeyedError::Decode("an unknown error of another router".into())))
@@ -325,4 +326,25 @@ pub(super) fn read_found(result: &Result<Bytes, CallError>) -> Found {
 pub(super) fn unserved(server: ProcessId) -> ExitReason {
     let bytes = write_behind(b"keyed", &server).unwrap_or_default();
     ExitReason::shutdown_with(&bytes).unwrap_or(ExitReason::Kill)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::trailer::with_trailer;
+
+    #[test]
+    fn a_router_keeps_the_trailer_of_an_enclosed_call_and_drops_all_others() {
+        let head = write_whole(&("key", Duration::ZERO)).unwrap();
+        let call = with_trailer(&[21], 4);
+        for (body, expected) in [
+            ([&head, &call[..]].concat(), &call[..]),
+            (with_trailer(&[&head[..], &[21]].concat(), 20), &[21]),
+        ] {
+            assert_eq!(KeyedCall::read(&body).unwrap().call, [&[CALL], expected].concat());
+        }
+
+        assert_eq!(write_outcome(Ok(with_trailer(&[42], 4).into()))[..], [OK, 42]);
+        assert_eq!(read_outcome(&with_trailer(&[OK, 42], 18).into()).unwrap()[..], [42]);
+    }
 }

@@ -20,6 +20,7 @@ use super::nesting::ScanError;
 use super::reader::Input;
 use super::{MARK, SelfDescribingError};
 use crate::types::read_flat;
+use crate::types::without_trailer;
 
 /// Precedes the name in the messages of a typed interface. No struct or enum has such a name.
 const INTERFACE: &str = "dyn ";
@@ -54,7 +55,7 @@ pub(crate) struct Explanation {
 impl Explanation {
     /// Explains a payload that has failed to decode as `T`. `None` if it is not self-describing.
     pub(crate) fn of_payload<T: DeserializeOwned>(payload: &[u8]) -> Option<Self> {
-        let message = read_flat(payload).ok()?;
+        let message = read_flat(without_trailer(payload)).ok()?;
         let mismatch = super::read::<T>(message, true).err();
         let expected = type_name::<T>();
         let is_plain = || Mismatch::new("", format!("is not encoded as `{expected}` is"));
