@@ -69,6 +69,8 @@ pub(crate) struct Environment {
     pub(crate) knew_members: bool,
     /// Whether a join was lost because the node was down at the time, or crashed during it.
     pub(crate) lost_join: bool,
+    /// The leaves that have no reply yet. A node hands off its work before it leaves.
+    pub(crate) pending_leaves: Vec<Ticket>,
     /// The greatest incarnation in which the node has ever started.
     pub(crate) max_birth: Incarnation,
     /// The snapshot that the node persisted last.
@@ -145,6 +147,7 @@ impl NodeHost {
             starts: 0,
             knew_members: false,
             lost_join: false,
+            pending_leaves: Vec::new(),
             max_birth: Incarnation::NONE,
             disk: None,
             backlog: VecDeque::new(),

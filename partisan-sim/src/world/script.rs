@@ -92,6 +92,7 @@ impl World {
         let host = &mut self.hosts[node];
         host.env.lost_join |= host.node().is_some_and(|node| !node.joins().is_empty());
         host.node = None;
+        host.env.pending_leaves.clear();
         self.waiting_sends.remove(&node);
         host.env.pending_events.clear();
         host.env.exchanges.clear();
@@ -220,6 +221,9 @@ impl World {
     /// Submits a command to a node. The ticket identifies the reply.
     pub fn command(&mut self, node: usize, command: Command) -> Ticket {
         let ticket = self.next_ticket();
+        if matches!(command, Command::Leave) && self.hosts[node].node.is_some() {
+            self.hosts[node].env.pending_leaves.push(ticket);
+        }
         self.submit_command(node, ticket, command);
         ticket
     }

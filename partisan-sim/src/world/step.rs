@@ -297,6 +297,7 @@ impl World {
             | Action::Serve(_)
             | Action::End { .. } => self.give_to_host(number, action),
             Action::Reply { ticket, result } => {
+                self.hosts[number].env.pending_leaves.retain(|leave| *leave != ticket);
                 if self.options.record {
                     self.hosts[number].env.observed().replies.insert(ticket, result);
                 }

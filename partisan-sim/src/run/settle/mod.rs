@@ -50,6 +50,7 @@ pub(super) fn settle(scenario: &Scenario, world: &mut World, (ledger, truth): (&
     world.heal_all();
     world.forget_plans();
     world.calm_applications();
+    wait_for_leaves(world);
     unaided::rejoin(scenario, world);
     restart_most(world, &mut stream);
     if scenario.overlay.is_none() && scenario.manager.is_full_mesh() && scenario.nodes > LARGE {
@@ -199,6 +200,14 @@ fn wait_for_joins(world: &mut World) -> bool {
     };
     wait_until(world, JOIN_TIMEOUT, has_no_joins);
     has_no_joins(world)
+}
+
+/// Waits for the workload's leaves in progress. A node that still hands off its work looks like a
+/// member, so the operator would not rejoin it. A leave that never ends is reported as unanswered.
+fn wait_for_leaves(world: &mut World) {
+    let have_all_left =
+        |world: &World| world.hosts().iter().all(|host| host.env.pending_leaves.is_empty());
+    wait_until(world, REMOVAL_TIMEOUT, have_all_left);
 }
 
 /// Makes every live node remove every dead one.

@@ -79,6 +79,12 @@ fn a_fetch_from_a_removed_peer_is_not_taken_for_a_message_of_another_manager() {
 }
 
 #[test]
+#[ignore = "long tier"]
+fn a_node_that_is_still_leaving_when_the_workload_ends_is_joined_again() {
+    assert_eq!(replay(190, 14, Load::Leases), []);
+}
+
+#[test]
 fn reordered_frames_are_reported() {
     let mut world = cluster();
     // Delay the fifth message, so that later ones overtake it.
