@@ -8,20 +8,23 @@ use partisan_proto::interface::ProcessAct;
 use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::types::{ConnectionId, Serial, TimerId};
 use partisan_proto::wire::{Destination, Frame, ReceiverId};
-use partisan_proto::{Action, Command, Event, ExitReason, Instant, NodeId};
+use partisan_proto::{Action, Command, Event, Instant, NodeId};
 
 use crate::world::{Happened, Step};
 
 /// How many bytes may pass backpressure for one receiver, and for all. The last message may exceed that.
 const MAX_RECEIVER_BYTES: usize = 32 << 20;
 const MAX_NODE_BYTES: usize = 256 << 20;
+/// What a message counts in addition to its payload.
+const MESSAGE_OVERHEAD: usize = 64;
 
 /// What one node may send, and has sent, beyond its full send queues.
 #[derive(Debug, Default)]
 pub(super) struct Overdrafts {
     /// The pending timers for other nodes.
     timers: OrderedMap<TimerId, PendingTimer>,
-    /// The payload bytes since each connection became congested. A receiver has a bound on each connection.
+    /// The bytes since each connection became congested. A step does not name a connection's peer, so a receiver
+    /// that is reached over several lanes is allowed its bound on each.
     bytes: OrderedMap<(ConnectionId, ReceiverId), usize>,
     /// When an actor's message has passed backpressure, and on which connection. A node reports the
     /// exit of an actor only after its output, so the crash must follow before time advances. A step does not name
@@ -68,7 +71,10 @@ impl Overdrafts {
                 self.timers.remove(&TimerId { owner, number: *number });
                 return;
             }
-            ProcessAct::Ended(reason) => return self.on_exit(owner, reason),
+            ProcessAct::Ended(reason) => {
+                self.awaited_crash.take_if(|_| !reason.is_orderly());
+                return self.forget_timers(owner);
+            }
             _ => return,
         };
         if target.node() != me {
@@ -81,9 +87,8 @@ impl Overdrafts {
         }
     }
 
-    fn on_exit(&mut self, process: Serial, reason: &ExitReason) {
+    fn forget_timers(&mut self, process: Serial) {
         self.timers.retain(|timer, _| timer.owner != process);
-        self.awaited_crash.take_if(|_| !reason.is_orderly());
     }
 
     /// Handles an action of the node. Returns whether it sends a message that may pass backpressure,
@@ -98,8 +103,8 @@ impl Overdrafts {
             Action::Send { connection, frame: Frame::App { destination, payload } } => {
                 (*connection, destination, payload)
             }
-            Action::End { process, reason } => {
-                self.on_exit(*process, reason);
+            Action::End { process, .. } => {
+                self.forget_timers(*process);
                 return false;
             }
             _ => return false,
@@ -122,11 +127,11 @@ impl Overdrafts {
     }
 
     /// The connection that an actor has overfilled before `now`, although it had not crashed.
-    pub(super) fn take_unexcused(&mut self, now: Instant) -> Option<ConnectionId> {
+    pub(super) fn take_flooded(&mut self, now: Instant) -> Option<ConnectionId> {
         self.awaited_crash.take_if(|(at, _)| *at < now).map(|(_, connection)| connection)
     }
 
-    /// Removes a due timer with this message, so that each timer excuses only one.
+    /// Removes a due timer with this message, so that each timer exempts only one.
     fn take_timer(&mut self, now: Instant, destination: &Destination, payload: &Bytes) -> bool {
         let sends = |it: &PendingTimer| {
             it.due <= now && it.destination == *destination && it.payload == payload
@@ -140,7 +145,7 @@ impl Overdrafts {
         let node_bytes: usize = self.bytes.values().sum();
         let bytes = self.bytes.entry((connection, ReceiverId::of(destination))).or_default();
         let is_within_bounds = *bytes < MAX_RECEIVER_BYTES && node_bytes < MAX_NODE_BYTES;
-        *bytes += len;
+        *bytes += MESSAGE_OVERHEAD + len;
         is_within_bounds
     }
 }

@@ -47,7 +47,7 @@ impl SendQueues {
             }
             _ => self.overdrafts.get_mut(&step.node)?,
         };
-        let mut flooded = overdrafts.take_unexcused(step.now);
+        let mut flooded = overdrafts.take_flooded(step.now);
         overdrafts.on_step(step, me);
 
         let is_closed = |id: &ConnectionId| {
@@ -96,7 +96,7 @@ impl Checker for SendQueues {
 
     fn at_end(&mut self, world: &World, found: &mut Vec<Violation>) {
         for (node, overdrafts) in self.overdrafts.iter_mut() {
-            let flooded = overdrafts.take_unexcused(Instant::FAR_FUTURE);
+            let flooded = overdrafts.take_flooded(Instant::FAR_FUTURE);
             found.extend(flooded.map(|connection| violation(world.now(), *node, connection)));
         }
     }

@@ -69,7 +69,7 @@ pub(crate) struct Environment {
     pub(crate) knew_members: bool,
     /// Whether a join was lost because the node was down at the time, or crashed during it.
     pub(crate) lost_join: bool,
-    /// The leaves that have no reply yet. A node hands off its work before it leaves.
+    /// The leaves that have no reply yet. That comes after the node's handover.
     pub(crate) pending_leaves: Vec<Ticket>,
     /// The greatest incarnation in which the node has ever started.
     pub(crate) max_birth: Incarnation,

@@ -202,12 +202,16 @@ fn wait_for_joins(world: &mut World) -> bool {
     has_no_joins(world)
 }
 
-/// Waits for the workload's leaves in progress. A node that still hands off its work looks like a
-/// member, so the operator would not rejoin it. A leave that never ends is reported as unanswered.
+/// Waits for the workload's leaves in progress. During its handover, a leaving node looks like a
+/// member, so the operator would not rejoin it.
 fn wait_for_leaves(world: &mut World) {
-    let have_all_left =
-        |world: &World| world.hosts().iter().all(|host| host.env.pending_leaves.is_empty());
-    wait_until(world, REMOVAL_TIMEOUT, have_all_left);
+    let leaving =
+        |world: &World| world.hosts().iter().position(|host| !host.env.pending_leaves.is_empty());
+    wait_until(world, REMOVAL_TIMEOUT, |world| leaving(world).is_none());
+    if let Some(node) = leaving(world).filter(|_| world.violations().is_empty()) {
+        let text = format!("a leave has no reply {REMOVAL_TIMEOUT:?} after healing");
+        world.report(Violation::new(ViolationKind::Unanswered, world.now(), Some(node), text));
+    }
 }
 
 /// Makes every live node remove every dead one.
