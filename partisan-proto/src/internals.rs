@@ -93,7 +93,7 @@ pub mod types {
     pub use crate::types::fingerprint::{Encoded, Fingerprint};
     pub use crate::types::random::{Nonces, Random};
     pub use crate::types::serialized::{NotWritten, append, into_payload};
-    pub use crate::types::whole::read_unmarked;
+    pub use crate::types::whole::read_exact;
 
     pub mod ordered {
         pub use crate::types::ordered::*;

@@ -30,7 +30,7 @@ use core::ops::Range;
 
 use super::pluggable::strategy::Saved;
 use crate::interface::{Action, Context, Snapshot};
-use crate::types::{Incarnation, NodeId, SnapshotError, read_unmarked};
+use crate::types::{Incarnation, NodeId, SnapshotError, read_exact};
 use crate::wire::{ControlMessage, Entry, is_reserved_name, write_custom};
 
 /// The maximum size of a custom manager's or strategy's persistent state, in bytes.
@@ -151,7 +151,7 @@ fn unpack<T: Custom>(entries: &[Entry]) -> Result<T, SnapshotError> {
     if name != T::NAME.as_bytes() {
         return Err(SnapshotError::OtherManager { found: String::from_utf8_lossy(name).into() });
     }
-    read_unmarked(content).map_err(|_| SnapshotError::Content)
+    read_exact(content).map_err(|_| SnapshotError::Content)
 }
 
 #[cfg(test)]

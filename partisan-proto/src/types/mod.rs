@@ -69,4 +69,4 @@ pub use time::{Duration, Instant};
 pub use trace::TraceParent;
 pub(crate) use trailer::{FEATURE_TRAILERS, without_trailer};
 pub use whole::read_whole;
-pub(crate) use whole::{read_flat, read_unmarked};
+pub(crate) use whole::{read_exact, read_flat};

@@ -23,7 +23,7 @@ use core::str::{FromStr, Split};
 use serde::{Deserialize, Serialize};
 
 use super::{ProcessId, ReplyTo, RequestId, Serial, Target};
-use crate::types::{Incarnation, NodeId, NodeName, ProcessName, read_whole};
+use crate::types::{Incarnation, NodeId, NodeName, ProcessName, read_exact};
 
 /// A reference to a process or a pending request anywhere in the cluster.
 ///
@@ -185,7 +185,7 @@ impl Reference {
     /// # Errors
     /// [`ParseReferenceError::BadBytes`] if the bytes do not decode, or if bytes remain.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ParseReferenceError> {
-        read_whole(bytes).map_err(|_| ParseReferenceError::BadBytes)
+        read_exact(bytes).map_err(|_| ParseReferenceError::BadBytes)
     }
 
     /// The reference as text, with the node's name instead of its identifier. `node` must be the

@@ -59,7 +59,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::types::{Fingerprint, read_unmarked, read_whole};
+    use crate::types::{Fingerprint, read_exact, read_whole};
 
     #[test]
     fn the_layout_is_frozen() {
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn bytes_that_never_have_a_trailer_may_end_like_one() {
         let lookalike = with_trailer(&[6], 0);
-        assert_eq!(read_unmarked(&lookalike), Ok(&lookalike[1..]));
+        assert_eq!(read_exact(&lookalike), Ok(&lookalike[1..]));
     }
 
     proptest! {

@@ -12,15 +12,15 @@ use super::trailer::without_trailer;
 /// also decodes.
 ///
 /// A trailer is recognized by the last six bytes. A value without one that ends in bytes or a float ends like that
-/// by chance once in 2^42, and is then refused. If others choose those bytes, and you store them, read them with
-/// `postcard::from_bytes`.
+/// by chance once in 2^42, and is then refused. Others who choose those last bytes can cause that on purpose. To
+/// rule it out, end such a type with a field that is neither.
 ///
 /// # Errors
 /// The bytes have another shape, or bytes remain after the value. A value with more than 512 levels,
 /// or one that would take more than 1 MiB of stack, is [`postcard::Error::SerdeDeCustom`].
 #[doc(alias = "deserialize")]
 pub fn read_whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
-    read_unmarked(without_trailer(bytes))
+    read_exact(without_trailer(bytes))
 }
 
 /// Like [`read_whole`], for bytes that never have a trailer, such as stored state and the keys of a store. They
@@ -28,7 +28,7 @@ pub fn read_whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard
 ///
 /// # Errors
 /// As [`read_whole`].
-pub fn read_unmarked<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
+pub fn read_exact<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
     let mut from = postcard::Deserializer::from_bytes(bytes);
     let value = T::deserialize(Limited::new(&mut from))?;
     match from.finalize()? {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{Bounded, ControlMessage};
-use crate::types::{NodeId, NotWritten, read_unmarked, write_whole};
+use crate::types::{NodeId, NotWritten, read_exact, write_whole};
 
 /// The [`Hello::features`](super::Hello::features) bit for accepting a [`CustomMessage`].
 pub const FEATURE_CUSTOM: u64 = 1 << 5;
@@ -115,7 +115,7 @@ impl ControlMessage {
     pub fn into_custom<T: Custom>(self) -> Result<T, Box<Self>> {
         if let Self::Custom(message) = &self
             && *message.name == *T::NAME.as_bytes()
-            && let Ok(value) = read_unmarked(&message.content)
+            && let Ok(value) = read_exact(&message.content)
         {
             return Ok(value);
         }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::Deliveries;
 use crate::interface::{Answer, Context};
-use crate::types::{Bounded, CommandError, LabelId, read_whole};
+use crate::types::{Bounded, CommandError, LabelId, read_exact};
 use crate::wire::{Elsewhere, MAX_DEPENDENCIES};
 
 const VERSION: u8 = 1;
@@ -41,7 +41,7 @@ impl Deliveries {
     ) -> Result<Answer, CommandError> {
         let causal = self.labels.get_mut(&label).ok_or(CommandError::UnknownLabel(label))?;
         let content = past.strip_prefix(&[VERSION]).ok_or(CommandError::BadCausalPast)?;
-        let past: Past = read_whole(content).map_err(|_| CommandError::BadCausalPast)?;
+        let past: Past = read_exact(content).map_err(|_| CommandError::BadCausalPast)?;
         causal.recall(cx.now, cx.me.instance, &past);
         self.set_causal_timer(cx);
         Ok(Answer::Done)

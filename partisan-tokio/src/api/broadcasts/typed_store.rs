@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use partisan_proto::NodeId;
 use partisan_proto::interface::{ExchangeResult, Fetched};
-use partisan_proto::internals::types::read_unmarked;
+use partisan_proto::internals::types::read_exact;
 use partisan_proto::types::{MessageId, read_whole, write_whole};
 use partisan_proto::wire::BroadcastMessage;
 use serde::Serialize;
@@ -101,18 +101,18 @@ impl<S: BroadcastStore> BroadcastHandler for Typed<S> {
     /// upgraded nodes further down the broadcast tree may understand it.
     async fn merge(&mut self, message: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
         let undecodable = |error| format!("the broadcast does not decode: {error}");
-        let key = read_unmarked(&message.key).map_err(undecodable)?;
+        let key = read_exact(&message.key).map_err(undecodable)?;
         let value = read_whole(&message.payload).map_err(undecodable)?;
         self.0.merge(key, value).await
     }
 
     async fn is_stale(&mut self, _: MessageId, key: Bytes) -> bool {
-        let Ok(key) = read_unmarked(&key) else { return false };
+        let Ok(key) = read_exact(&key) else { return false };
         self.0.is_stale(key).await
     }
 
     async fn fetch(&mut self, _: MessageId, key: Bytes) -> Fetched {
-        let Ok(key) = read_unmarked(&key) else { return Fetched::Missing };
+        let Ok(key) = read_exact(&key) else { return Fetched::Missing };
         let payload = self.0.fetch(key).await.and_then(|value| write_whole(&value).ok());
         payload.map_or(Fetched::Missing, Fetched::Found)
     }
