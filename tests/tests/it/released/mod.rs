@@ -14,7 +14,7 @@ mod state;
 
 use std::path::PathBuf;
 
-const LAST_RELEASE: &str = "0.2.0";
+const LAST_RELEASE: &str = "0.2.1";
 
 /// The folder with the frozen files of a release.
 fn release(version: &str) -> PathBuf {

@@ -13,7 +13,7 @@ use self::scene::{Place, Saves, Scene, Server, Trouble};
 const DOCKER: u64 = 10_000;
 const DEADLINE: u64 = 25_000;
 /// What the last release saves, as `scene.rs` prints it. `STOPS=FILE` names another recording.
-const RECORDING: &str = include_str!("../../../../released/0.2.0/stops.txt");
+const RECORDING: &str = include_str!("../../../../released/0.2.1/stops.txt");
 
 fn hangs(server: &Server) -> bool {
     !matches!(server.trouble, Trouble::None | Trouble::LongPoll)
