@@ -4,8 +4,7 @@
 //! crate's exact version. Each has no other public path.
 
 pub mod call {
-    pub use crate::processes::call::callers::{RequestMetadata, SharedCallers};
-    pub use crate::processes::call::fingerprints::SharedAnswers;
+    pub use crate::processes::call::callers::SharedCallers;
     pub use crate::processes::call::followers::follower_bytes;
     pub use crate::processes::call::functions::{CastAdmission, FunctionLimit, FunctionPermit};
     pub use crate::processes::call::queue::{Serving, Turn};
@@ -29,6 +28,7 @@ pub mod driver {
     pub use crate::connections::merging::PublicationMerger;
     pub use crate::connections::records::RecordFrame;
     pub use crate::interface::held::HeldSenders;
+    pub use crate::interface::oversize::drop_trailer;
     pub use crate::messaging::delivery::budget::Budget;
     pub use crate::messaging::for_drivers::fast_path;
     pub use crate::types::usage::{TimedUsage, USAGE_CHECK_INTERVAL, Usage, Verdict};
@@ -90,9 +90,9 @@ pub mod streams {
 }
 
 pub mod types {
-    pub use crate::types::fingerprint::{Encoded, Fingerprint};
     pub use crate::types::random::{Nonces, Random};
     pub use crate::types::serialized::{NotWritten, append, into_payload};
+    pub use crate::types::trailer::without_trailer;
     pub use crate::types::whole::read_exact;
 
     pub mod ordered {

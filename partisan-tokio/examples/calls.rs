@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use partisan_proto::types::write_checked;
 use partisan_tokio::process::{Input, Process, Reference, SpawnOptions};
 use partisan_tokio::{Contact, Node, NodeName, ProcessName, SendOptions, Settings};
 
@@ -77,8 +78,8 @@ async fn expert(mut process: Process) -> Result<(), Failure> {
     while let Some(input) = process.receive().await {
         if let Input::Message(message) = input {
             let (reply_to, question): (Reference, String) = message.decode()?;
-            let answer = postcard::to_allocvec(&format!("to {question:?}: 42"))?;
-            process.node().reply(reply_to.request()?, Ok(answer.into())).await?;
+            let answer = write_checked(&format!("to {question:?}: 42"))?;
+            process.node().reply(reply_to.request()?, Ok(answer)).await?;
         }
     }
     Ok(())

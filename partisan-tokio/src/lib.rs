@@ -168,9 +168,6 @@ pub use service::program;
 pub use service::{Service, ServiceError, ServiceOptions};
 pub use subjects::*;
 pub use types::error::{NodeError, SendError, StartError};
-// The manual and the examples of 0.1.12 import these from the root.
-#[doc(hidden)]
-pub use {calls::RequestError, membership::Address, testing::LocalCluster};
 
 /// The sans-IO core. It exports the types in this crate's signatures that are not re-exported here.
 pub use partisan_proto;

@@ -77,7 +77,7 @@ pub mod messaging {
     pub use partisan_proto::interface::{ExchangeResult, Fetched, Lane, SendReliable};
     pub use partisan_proto::processes::groups::SendOutcome;
     pub use partisan_proto::processes::streams::{InvalidWindow, StreamWindow};
-    pub use partisan_proto::types::{ChannelId, LabelId, LabelName, MessageId, Target};
+    pub use partisan_proto::types::{ChannelId, LabelId, LabelName, MessageId, ReadError, Target};
     pub use partisan_proto::wire::{BroadcastMessage, Destination};
 
     pub use crate::api::broadcasts::{

@@ -10,7 +10,6 @@ use partisan_proto::config::CallConfig;
 use partisan_proto::driver::call::{CallDriver, CallRoute, Deadline};
 use partisan_proto::interface::{Call, Lane, Request, Servant, Server};
 use partisan_proto::internals::call::{CallTable, Calls};
-use partisan_proto::internals::types::Encoded;
 use partisan_proto::types::{
     CallError, ConnectionId, Duration, Failure, Instance, ReplyTo, RequestId, Serial,
 };
@@ -233,9 +232,9 @@ impl CallDriver for &mut Real {
         Ok(())
     }
 
-    fn complete(&mut self, caller: RequestId, call: ReplyTo, outcome: Result<Encoded, CallError>) {
+    fn complete(&mut self, caller: RequestId, call: ReplyTo, outcome: Result<Bytes, CallError>) {
         assert_eq!(caller, call.request, "the outcome of another call");
-        self.outside.effects.push(Effect::Outcome(caller, outcome.map(|reply| reply.bytes)));
+        self.outside.effects.push(Effect::Outcome(caller, outcome));
     }
 
     fn lane(&self, to: NodeId, lane: Lane, _: usize) -> Result<ConnectionId, CommandError> {

@@ -8,7 +8,7 @@ use partisan_proto::internals::wire::LeaseMessage;
 use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
 use partisan_proto::processes::behaviour::{Protocol, ServerRef};
 use partisan_proto::processes::groups::{GroupCall, GroupServer};
-use partisan_proto::processes::leases::{LeaseCall, LeaseServer, VoteRequest};
+use partisan_proto::processes::leases::{LeaseCall, LeaseServer};
 use partisan_proto::processes::topics::{TopicCall, TopicServer, WhenFull};
 use partisan_proto::types::{Bounded, HandlerId, Serial, Target, write_whole};
 use partisan_proto::wire::{ControlMessage, Destination, Frame, ServerAt};
@@ -239,11 +239,6 @@ fn request(kind: u8, pick: u8, process: ProcessId) -> (Target, Bytes) {
         4 => to(&topics, &TopicCall::Subscribe(topic, process, WhenFull::Wait)),
         5 => to(&topics, &TopicCall::Unsubscribe(topic, process)),
         6 => to(&leases, &LeaseCall::Release(name, process)),
-        _ => {
-            let holder = process;
-            let attempt = u64::from(kind) << 56;
-            let options = lease_options();
-            to(&leases, &LeaseCall::Vote(VoteRequest { name, holder, attempt, options }))
-        }
+        _ => to(&leases, &LeaseCall::Compare(lease_options())),
     }
 }

@@ -7,6 +7,7 @@ mod model;
 use arbitrary::{Arbitrary, Unstructured};
 use partisan_proto::processes::Solo;
 use partisan_proto::processes::behaviour::{ServerRef, StatemProcess};
+use partisan_proto::types::read_whole;
 use partisan_proto::{Duration, ExitReason};
 
 use self::machine::{Machine, Manners, Note};
@@ -84,6 +85,7 @@ fn compare<const ENTER: bool>(Script { manners, steps, .. }: Script) {
     for (number, call) in calls.into_iter().enumerate() {
         let reply =
             engine.take_reply(call).map(|reply| reply.expect("the machine understands the call"));
-        assert_eq!(reply.as_deref(), model.replies.get(&number).map(std::slice::from_ref));
+        let reply = reply.map(|reply| read_whole(&reply).expect("the reply has its type"));
+        assert_eq!(reply, model.replies.get(&number).copied());
     }
 }

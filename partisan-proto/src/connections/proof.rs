@@ -21,7 +21,7 @@ use subtle::ConstantTimeEq;
 use crate::config::{Config, Encryption, StretchedKey};
 use crate::interface::TlsBinding;
 use crate::types::Refusal;
-use crate::wire::{FEATURE_SECRET_PROOFS, FEATURE_TLS, Hello, Proof, Refuse, Role, SecretProofs};
+use crate::wire::{FEATURE_TLS, Hello, Proof, Refuse, Role, SecretProofs};
 
 /// A node has at most two secrets: the current one and the previous one.
 const MAX_SECRETS: u8 = Encryption::MAX_KEYS as u8;
@@ -47,8 +47,7 @@ pub(crate) struct Voucher {
     is_encrypted: bool,
     /// The peer's last proofs. Until it sends any, this has one for the secret of the handshake.
     pub(super) proofs: SecretProofs,
-    /// Whether the peer exchanges proofs after the handshake, and whether it has those of the present secrets.
-    pub(super) is_renewable: bool,
+    /// Whether the peer has the proofs of the present secrets.
     pub(super) has_proved: bool,
 }
 
@@ -139,7 +138,6 @@ impl Prover<'_> {
             peer_role: theirs.role,
             is_encrypted: self.auth.binding.is_some(),
             proofs: SecretProofs([later_proof(key, theirs.role, &context), None]),
-            is_renewable: theirs.features & FEATURE_SECRET_PROOFS != 0,
             has_proved: false,
         })
     }

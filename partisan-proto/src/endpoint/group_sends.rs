@@ -21,7 +21,7 @@ use crate::services::groups::{
 };
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    CallError, CommandError, ExitReason, Failure, Instant, ProcessId, Serial, Ticket, write_whole,
+    CallError, CommandError, ExitReason, Failure, Instant, ProcessId, Serial, Ticket, write_checked,
 };
 use crate::wire::Destination;
 
@@ -95,7 +95,7 @@ impl Endpoint {
         message: &(impl Serialize + ?Sized),
     ) -> RequestHandle<SendOutcome> {
         let is_offer = false;
-        self.send_fanout(now, group, write_whole(message), is_offer)
+        self.send_fanout(now, group, write_checked(message), is_offer)
     }
 
     /// Like [`Endpoint::send_to_group`], but skips the members whose mailboxes are full, and lists
@@ -107,7 +107,7 @@ impl Endpoint {
         message: &(impl Serialize + ?Sized),
     ) -> RequestHandle<SendOutcome> {
         let is_offer = true;
-        self.send_fanout(now, group, write_whole(message), is_offer)
+        self.send_fanout(now, group, write_checked(message), is_offer)
     }
 
     /// Consumes the outcome of a recipient lookup or membership check that a group send has made.

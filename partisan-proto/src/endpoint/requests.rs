@@ -19,8 +19,8 @@ use crate::services::client::{Downs, Request, ServiceError, Source, check_fan_ou
 use crate::services::keyed::{Attempt, DirectCalls, Verdict};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    CallError, CommandError, Duration, Encoded, ExitReason, Failure, Fingerprint, Instant, NodeId,
-    ProcessId, Target, Ticket, TraceParent,
+    CallError, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, Target,
+    Ticket, TraceParent,
 };
 
 /// The requests of an endpoint.
@@ -102,9 +102,7 @@ trait AnyRequest: fmt::Debug + Send {
 
     fn trace(&self) -> Option<TraceParent>;
 
-    fn fingerprint(&self) -> Option<Fingerprint>;
-
-    fn on_answer(&mut self, answer: Result<Encoded, CallError>, at: &Endpoint) -> Option<Outcome>;
+    fn on_answer(&mut self, answer: Result<Bytes, CallError>, at: &Endpoint) -> Option<Outcome>;
 }
 
 impl<T: Send + 'static> AnyRequest for Request<T> {
@@ -122,12 +120,8 @@ impl<T: Send + 'static> AnyRequest for Request<T> {
         self.trace
     }
 
-    fn fingerprint(&self) -> Option<Fingerprint> {
-        Self::fingerprint(self)
-    }
-
-    fn on_answer(&mut self, answer: Result<Encoded, CallError>, at: &Endpoint) -> Option<Outcome> {
-        let outcome = self.on_encoded_answer(answer, (at.id(), &|process| at.is_down(process)))?;
+    fn on_answer(&mut self, answer: Result<Bytes, CallError>, at: &Endpoint) -> Option<Outcome> {
+        let outcome = Self::on_answer(self, answer, (at.id(), &|process| at.is_down(process)))?;
         Some(outcome.map(|value| Box::new(value) as _))
     }
 }
@@ -414,8 +408,7 @@ impl Endpoint {
         let timeout = running.is_none().then_some(call.timeout);
         let number = self.act_as_caller(|cx| {
             cx.set_trace(open.request.trace());
-            let payload = Encoded { bytes: call.payload, fingerprint: open.request.fingerprint() };
-            cx.call_encoded(Server::Process(call.server), payload, timeout, call.lane)
+            cx.call_on(Server::Process(call.server), call.payload, timeout, call.lane)
         });
         match number {
             Ok(number) => {
@@ -448,9 +441,7 @@ impl Endpoint {
             };
         }
 
-        let caller = self.requests.caller;
-        let fingerprint = caller.and_then(|it| self.host.answer_fingerprint(it.serial, number));
-        self.continue_request(ticket, request, answer.map(|bytes| Encoded { bytes, fingerprint }));
+        self.continue_request(ticket, request, answer);
     }
 
     /// Passes an answer to its request, which either completes or makes another call.
@@ -458,7 +449,7 @@ impl Endpoint {
         &mut self,
         ticket: Ticket,
         mut request: Box<dyn AnyRequest>,
-        answer: Result<Encoded, CallError>,
+        answer: Result<Bytes, CallError>,
     ) {
         match request.on_answer(answer, self) {
             Some(outcome) => self.on_outcome(ticket, outcome),

@@ -1,9 +1,14 @@
 //! Calls and requests.
 
 use bytes::Bytes;
+use serde::Serialize;
 
 use super::Lane;
-use crate::types::{Duration, NodeId, ProcessId, ProcessName, ReplyTo, RequestId, Serial, Target};
+use crate::types::serialized::copy;
+use crate::types::{
+    Duration, NodeId, ProcessId, ProcessName, ReplyTo, RequestId, Serial, Target, TypeOwner,
+    write_payload,
+};
 use crate::wire::{ProcessAt, ServerAt};
 
 /// The server that a call addresses.
@@ -24,6 +29,20 @@ impl Server {
             Self::Process(target) => target.node(),
             Self::Function(node, _) => *node,
         }
+    }
+
+    /// Encodes a typed request to this server. The library's own functions get no trailer. For drivers.
+    ///
+    /// # Errors
+    /// As [`write_checked`](crate::types::write_checked).
+    #[doc(hidden)]
+    #[inline]
+    pub fn write_request(
+        &self,
+        request: &(impl Serialize + ?Sized),
+    ) -> Result<Bytes, postcard::Error> {
+        let is_of_library = matches!(self, Self::Function(_, name) if name.is_reserved());
+        write_payload(&[], request, TypeOwner::new(is_of_library), copy)
     }
 
     /// The address of the server at its node.

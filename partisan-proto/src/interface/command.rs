@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::interface::{ExchangeId, SpawnOptions};
 use crate::types::{
     Address, ChannelId, Duration, HandlerId, LabelId, NodeId, NodeName, NodeSpec, ProcessName,
-    Serial, TimerId, write_whole,
+    Serial, TimerId, write_checked,
 };
 use crate::wire::{Destination, PartitionId};
 
@@ -257,7 +257,7 @@ impl SendReliable {
     /// # Errors
     /// If the value does not serialize.
     pub fn of(to: NodeId, value: &(impl Serialize + ?Sized)) -> Result<Self, postcard::Error> {
-        Ok(Self::new(to, write_whole(value)?))
+        Ok(Self::new(to, write_checked(value)?))
     }
 
     /// Like [`SendReliable::of`], but for raw bytes.

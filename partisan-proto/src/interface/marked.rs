@@ -7,6 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{append_flat, read_flat};
 
+/// The first bytes of a cast. No UTF-8 text begins with them.
+pub(crate) const CAST: [u8; 8] = [0xFF, b'g', b'c', 1, 0x6B, 0xD2, 0xF0, 0x9E];
+/// The first byte of a call to any behavior.
+pub(crate) const CALL: u8 = 0;
+/// The first bytes of a request that opens a stream. No call to a server begins with them.
+pub(crate) const STREAM_OPENING: &[u8] = &[0xFF, b's', b't', 1];
+
 /// The magic prefix of one kind of library message. No UTF-8 text begins with it, and another
 /// payload does so by chance only once in 2^64.
 #[derive(Clone, Copy, Debug)]

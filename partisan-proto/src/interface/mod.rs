@@ -19,6 +19,7 @@ pub(crate) mod marked;
 mod neighbors;
 pub(crate) mod notification;
 pub(crate) mod on_demand;
+pub(crate) mod oversize;
 pub(crate) mod process;
 mod question;
 pub(crate) mod room;

@@ -83,8 +83,6 @@ pub struct PeerRoutes {
     pub epoch: Epoch,
     /// The longest frame that the peer accepts, in bytes.
     pub max_frame: u32,
-    /// Whether the peer reads frames that are compressed with LZ4. Every peer does.
-    pub reads_lz4: bool,
     /// The membership connection. The session ends with it.
     pub anchor: ConnectionId,
     /// The lanes of each channel, by [`ChannelId`]. `None` stands for a lane that is being dialed.
@@ -190,7 +188,7 @@ impl PeerRoutes {
     #[must_use]
     pub fn compresses(&self, channels: &Channels, channel: ChannelId) -> bool {
         let options = channels.options(channel);
-        self.reads_lz4 && options.is_some_and(|options| options.compression == Compression::Lz4)
+        options.is_some_and(|options| options.compression == Compression::Lz4)
     }
 
     fn fits(&self, frame: usize) -> Result<(), CommandError> {
@@ -529,38 +527,6 @@ impl Routes {
         matches!(self.peers.get(node), Some(Route::Up { .. }))
     }
 
-    /// Whether the peer pauses when a local receiver asks it to. Each one with a session does.
-    #[must_use]
-    pub fn controls_flow(&self, node: NodeId) -> bool {
-        self.has_session(node)
-    }
-
-    /// Whether the peer accepts process signals on all lanes. Each one with a session does.
-    #[must_use]
-    pub fn orders_signals(&self, node: NodeId) -> bool {
-        self.has_session(node)
-    }
-
-    /// Whether the peer reads the timeout of a request. Each one with a session does.
-    #[must_use]
-    pub fn reads_timeouts(&self, node: NodeId) -> bool {
-        self.has_session(node)
-    }
-
-    /// Whether the peer reads the trace context of a request. Each one with a session does.
-    #[must_use]
-    pub fn reads_traces(&self, node: NodeId) -> bool {
-        self.has_session(node)
-    }
-
-    /// Whether the peer reads the fingerprint of a call or reply, in a frame of this length. For drivers.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn takes_fingerprint(&self, node: NodeId, bytes: usize) -> bool {
-        matches!(self.peers.get(node), Some(Route::Up { features, routes, .. })
-            if u64::from(*features) & crate::wire::FEATURE_FINGERPRINTS != 0 && bytes <= routes.max_frame as usize)
-    }
-
     /// Whether the receiver at this destination applies backpressure.
     #[must_use]
     pub fn is_held(&self, node: NodeId, destination: &Destination) -> bool {
@@ -652,9 +618,8 @@ mod tests {
         let epoch = Epoch(1);
         let anchor = connection(0);
         let max_frame = 1024;
-        let reads_lz4 = false;
         routes.up(
-            PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels },
+            PeerRoutes { instance, epoch, max_frame, anchor, channels },
             crate::wire::BASELINE_FEATURES,
         );
         routes
@@ -747,9 +712,8 @@ mod tests {
         let epoch = Epoch(1);
         let anchor = connection(0);
         let max_frame = 1024;
-        let reads_lz4 = false;
         routes.up(
-            PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels },
+            PeerRoutes { instance, epoch, max_frame, anchor, channels },
             crate::wire::BASELINE_FEATURES,
         );
 

@@ -23,7 +23,7 @@ use crate::types::{
     Channels, ConnectionId, Duration, Epoch, Incarnation, Instance, Instant, NodeId, NodeName,
     NodeSpec,
 };
-use crate::wire::{BASELINE_FEATURES, FEATURE_FETCH, Frame};
+use crate::wire::{BASELINE_FEATURES, Frame};
 
 /// The time at which a test begins.
 const START: Instant = Instant::from_secs(1);
@@ -50,9 +50,8 @@ impl Environment {
         let channels = vec![vec![Some(anchor)], vec![lane]].into();
         let epoch = Epoch(1);
         let max_frame = 1 << 20;
-        let reads_lz4 = false;
-        let routes = PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels };
-        self.routes.up(routes, BASELINE_FEATURES | FEATURE_FETCH);
+        let routes = PeerRoutes { instance, epoch, max_frame, anchor, channels };
+        self.routes.up(routes, BASELINE_FEATURES);
     }
 }
 

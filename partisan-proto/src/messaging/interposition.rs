@@ -108,7 +108,7 @@ impl<'a> Kind<'a> {
                 (Self::Request(&header.to), header.split_trace(payload).0)
             }
             Frame::Reply { .. } if frame.is_go_away() => return None,
-            Frame::Reply { header, payload } => (Self::Reply, header.reply_in(payload)),
+            Frame::Reply { payload, .. } => (Self::Reply, payload),
             Frame::Broadcast(message) => (Self::Broadcast, &message.payload),
             Frame::Control(ControlMessage::Acknowledge(_)) => (Self::Acknowledgement, &[]),
             Frame::Hello(_) | Frame::Refuse(_) | Frame::Control(_) | Frame::Signal(_) => {
@@ -303,19 +303,15 @@ pub fn rewrite(frame: Frame, payload: Bytes) -> Frame {
         Frame::Relayed { header, .. } if !header.cargo.acknowledges() => {
             Frame::Relayed { header, payload }
         }
-        Frame::Request { mut header, payload: mut old_payload } => {
-            // Keep the trace context that follows the old payload, but not the fingerprint of its type.
-            header.take_fingerprint(&mut old_payload);
+        Frame::Request { header, payload: old_payload } => {
+            // Keep the trace context that follows the old payload.
             let payload = match header.split_trace(&old_payload) {
                 (_, []) => payload,
                 (_, trace) => [&payload[..], trace].concat().into(),
             };
             Frame::Request { header, payload }
         }
-        Frame::Reply { mut header, .. } => {
-            header.request = header.call();
-            Frame::Reply { header, payload }
-        }
+        Frame::Reply { header, .. } => Frame::Reply { header, payload },
         Frame::Broadcast(message) => {
             let mut message = (*message).clone();
             message.payload = payload;

@@ -48,7 +48,7 @@ pub const PROCESS_INFO: &str = "partisan.process_info";
 /// Lists all processes (`processes/0`).
 pub const PROCESSES: &str = "partisan.processes";
 /// Spawns a program that the node has registered (`spawn/4`).
-pub const SPAWN: &str = "partisan.spawn";
+pub const SPAWN: &str = crate::processes::call::oversize::SPAWN;
 /// Returns the node's current tags.
 pub const TAGS: &str = "partisan.tags";
 /// Returns the node's eager and lazy links in a broadcast tree.

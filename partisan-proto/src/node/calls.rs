@@ -5,6 +5,8 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::DerefMut;
 
+use bytes::Bytes;
+
 use super::Node;
 use super::optional::OptionalComponents;
 use super::parts::Parts;
@@ -14,8 +16,8 @@ use crate::interface::{Action, Change, Context, Lane, Request, Send, Share, Sign
 use crate::processes::Processes;
 use crate::processes::call::{CallDriver, CallRoute, CallTable, Calls};
 use crate::types::{
-    CallError, ChannelId, CommandError, ConnectionId, Encoded, Failure, Fingerprint, Incarnation,
-    Instance, Instant, NodeId, ReplyTo, RequestId, Serial, TraceParent,
+    CallError, ChannelId, CommandError, ConnectionId, Failure, Incarnation, Instance, Instant,
+    NodeId, ReplyTo, RequestId, Serial, TraceParent,
 };
 use crate::wire::{Frame, ServerAt};
 
@@ -33,10 +35,6 @@ pub(super) struct NodeCalls {
     pub(super) ordered: usize,
     /// The trace context of the call that the current event makes.
     pub(super) trace: Option<TraceParent>,
-    /// The fingerprint of the call or the reply that the current event makes.
-    pub(super) fingerprint: Option<Fingerprint>,
-    /// Those of the replies in new signals, until the host takes them. `None` without a host.
-    pub(super) answered: Option<Vec<(RequestId, Fingerprint)>>,
     /// The requests that were held for a driver's own table, until the driver takes them.
     pub(super) released: VecDeque<(CallRoute, Frame)>,
 }
@@ -52,16 +50,7 @@ pub(super) struct Step<'a, 'b> {
 impl NodeCalls {
     pub(super) fn new(birth: Incarnation, config: &Config) -> Self {
         let table = CallTable::of_node(config.calls.clone());
-        Self {
-            table,
-            birth,
-            timer: None,
-            ordered: 0,
-            trace: None,
-            fingerprint: None,
-            answered: None,
-            released: VecDeque::new(),
-        }
+        Self { table, birth, timer: None, ordered: 0, trace: None, released: VecDeque::new() }
     }
 }
 
@@ -225,13 +214,7 @@ impl CallDriver for Step<'_, '_> {
         Ok(())
     }
 
-    fn complete(&mut self, (): (), call: ReplyTo, result: Result<Encoded, CallError>) {
-        if let (Some(answered), Ok(Encoded { fingerprint: Some(fingerprint), .. })) =
-            (&mut self.calls.answered, &result)
-        {
-            answered.push((call.request, *fingerprint));
-        }
-        let result = result.map(|reply| reply.bytes);
+    fn complete(&mut self, (): (), call: ReplyTo, result: Result<Bytes, CallError>) {
         let RequestId { owner: process, number } = call.request;
         self.cx.act(Action::Signal { process, signal: Signal::Answer { number, result } });
     }
@@ -267,14 +250,6 @@ impl CallDriver for Step<'_, '_> {
 
     fn trace(&self) -> Option<TraceParent> {
         self.calls.trace
-    }
-
-    fn fingerprint(&self) -> Option<Fingerprint> {
-        self.calls.fingerprint
-    }
-
-    fn takes_fingerprint(&self, peer: NodeId, bytes: usize) -> bool {
-        self.cx.routes.takes_fingerprint(peer, bytes)
     }
 
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {

@@ -222,8 +222,7 @@ impl Node {
     /// should then pass [`Event::Wake`].
     ///
     /// New connections use the new secrets. An open one is closed after `connections.handshake_timeout`, unless
-    /// the peer has proved one of them by then, which it does as soon as it has that secret too. A node of 0.1.12
-    /// proves a secret only in a handshake, so it reconnects when the old one is withdrawn.
+    /// the peer has proved one of them by then, which it does as soon as it has that secret too.
     ///
     /// # Errors
     /// [`ConfigError`] if a secret is too short, or a placeholder. The node is then unchanged.

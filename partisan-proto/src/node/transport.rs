@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use crate::connections::Connections;
 use crate::interface::declaration::is_unreported_message;
+use crate::interface::oversize::fit;
 use crate::interface::{Context, Lane, Parcel, RelayTransport, Send, Share, Transport};
 use crate::membership::Manager;
 use crate::messaging::relay::Relay;
@@ -24,7 +25,7 @@ impl NodeTransport<'_> {
     pub(super) fn send_accepted(&mut self, cx: &mut Context<'_>, send: &Send) -> bool {
         let Send { to, channel, key, destination, payload, relay } = send.clone();
         let is_unreported = is_unreported_message(&destination, &payload, relay);
-        let frame = Frame::App { destination, payload };
+        let frame = fit(cx.routes, to, Frame::App { destination, payload });
         let Ok(lane) = cx.routes.lane(to, channel, key, frame.payload_frame_len(), |_| 0) else {
             return false;
         };
@@ -45,6 +46,7 @@ impl Transport for NodeTransport<'_> {
         Lane { channel, key }: Lane,
         frame: Frame,
     ) -> Result<ConnectionId, CommandError> {
+        let frame = fit(cx.routes, to, frame);
         let load = |connection| self.connections.load(connection, Share::of(&frame));
         let connection = cx.routes.lane(to, channel, key, frame.payload_frame_len(), load)?;
         if cx.routes.holds(to, &frame) || !self.connections.admit_frame(cx, connection, &frame) {

@@ -16,23 +16,20 @@
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::types::{Encoded, write_behind, write_stored};
+use crate::interface::marked::{CALL, CAST};
+use crate::types::serialized::copy;
+use crate::types::{TypeOwner, write_behind, write_payload};
 
-/// The first bytes of a cast. No UTF-8 text begins with them.
-const CAST: [u8; 8] = [0xFF, b'g', b'c', 1, 0x6B, 0xD2, 0xF0, 0x9E];
 /// The payload of a timer that a behavior sets for itself. Without this tag, a timer that is stale
 /// when it fires would look like an application timer.
 const TIMER: &[u8] = &[0xFF, b'g', b'c', 2];
 /// The payload of the timer after which a behavior drains more of its held inputs.
 pub(super) const DRAIN_TIMER: &[u8] = &[0xFF, b'g', b'c', 3];
-const CALL: u8 = 0;
 const SYSTEM: u8 = 1;
 /// The number of variants of `SystemRequest`.
 const SYSTEM_VARIANTS: u8 = 9;
 /// The index of `SystemRequest::Resume`.
 const RESUME: u8 = 3;
-/// The first bytes of a request that opens a stream. No call to a server begins with them.
-pub(super) const STREAM_OPENING: &[u8] = &[0xFF, b's', b't', 1];
 
 /// The kind of a request, with its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,9 +42,10 @@ pub(super) enum RequestKind<'a> {
 
 pub(super) fn cast(
     message: &impl Serialize,
+    owner: TypeOwner,
     store: fn(&[u8]) -> Bytes,
 ) -> Result<Bytes, postcard::Error> {
-    write_stored(&CAST, message, store)
+    write_payload(&CAST, message, owner, store)
 }
 
 /// Returns the content of a cast, if the payload is one.
@@ -63,14 +61,14 @@ pub(super) fn is_timer(payload: &[u8]) -> bool {
     payload == TIMER
 }
 
-pub(super) fn call(request: &impl Serialize) -> Result<Bytes, postcard::Error> {
-    write_behind(&[CALL], request)
+#[inline]
+pub(super) fn call(request: &impl Serialize, owner: TypeOwner) -> Result<Bytes, postcard::Error> {
+    write_payload(&[CALL], request, owner, copy)
 }
 
-/// Like [`call`], with the fingerprint of the call.
 #[inline]
-pub(super) fn encoded_call(request: &impl Serialize) -> Result<Encoded, postcard::Error> {
-    Encoded::write_behind(&[CALL], request)
+pub(super) fn reply(reply: &impl Serialize, owner: TypeOwner) -> Result<Bytes, postcard::Error> {
+    write_payload(&[], reply, owner, copy)
 }
 
 pub(super) fn system(request: &impl Serialize) -> Result<Bytes, postcard::Error> {
@@ -104,14 +102,17 @@ mod tests {
 
     #[test]
     fn casts_calls_and_system_requests_are_recognized() {
-        let cast = cast(&7_u8, Bytes::copy_from_slice).unwrap();
+        let cast = cast(&7_u8, TypeOwner::Library, Bytes::copy_from_slice).unwrap();
         assert_eq!(&cast[..], [0xFF, b'g', b'c', 1, 0x6B, 0xD2, 0xF0, 0x9E, 7]);
         assert_eq!(as_cast(&cast), Some(&[7][..]));
         assert_eq!(as_cast(b"gc"), None);
         assert_eq!(as_cast(&cast[..7]), None);
         assert_eq!(as_cast(b"\xFFgc\x01\x07"), None, "a part of the mark is not enough");
 
-        assert_eq!(request_kind(&call(&7_u8).unwrap()), RequestKind::Call(&[7]));
+        assert_eq!(
+            request_kind(&call(&7_u8, TypeOwner::Library).unwrap()),
+            RequestKind::Call(&[7])
+        );
         assert_eq!(request_kind(&system(&7_u8).unwrap()), RequestKind::System(&[7]));
         assert_eq!(request_kind(b""), RequestKind::Unknown);
         assert_eq!(request_kind(b"\x02"), RequestKind::Unknown);

@@ -9,7 +9,7 @@ use super::behaviour::gen_event::HandlerId;
 use super::behaviour::supervisor::ChildError;
 use super::envelope;
 use crate::services::keyed::KeyedError;
-use crate::types::{Duration, ExitReason, ProcessId};
+use crate::types::{Duration, ExitReason, MISMATCH_ADVICE, ProcessId, without_trailer};
 
 /// The maximum length of a state or a message in a report, in bytes. Longer texts are truncated.
 pub const MAX_REPORT_TEXT: usize = 1 << 10;
@@ -298,9 +298,14 @@ impl Report {
         // A payload may hold secrets, which the `Debug` of its type would hide.
         let info = match info {
             Info::Message { from, payload, .. } => {
-                let is_cast = envelope::as_cast(payload).is_some();
-                let what = if is_cast { "a cast of another type" } else { "a message" };
-                format!("{what} from {from}, of {} bytes", payload.len())
+                let origin = format!("from {from}, of {} bytes", payload.len());
+                match envelope::as_cast(payload) {
+                    Some(cast) if without_trailer(cast).len() < cast.len() => {
+                        format!("a cast of another type {origin}; {MISMATCH_ADVICE}")
+                    }
+                    Some(_) => format!("a cast of another type {origin}"),
+                    None => format!("a message {origin}"),
+                }
             }
             Info::Signal(_) => shown(info),
         };

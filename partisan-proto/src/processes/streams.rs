@@ -53,9 +53,9 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use self::merging::Content;
-use super::envelope::STREAM_OPENING as OPENING;
 use super::retry::Retry;
 use super::{ActorContext, Input};
+use crate::interface::marked::STREAM_OPENING as OPENING;
 use crate::interface::{Lane, Server, Signal};
 use crate::types::{
     CallError, CommandError, Duration, ExitReason, Failure, ProcessId, ReplyTo, Target, read_whole,

@@ -16,6 +16,8 @@ impl<P: Protocol> Protocol for OfLibrary<P> {
     type Call = (u8, P::Call);
     type Reply = P::Reply;
     type Cast = Never;
+
+    const __IS_OF_LIBRARY: bool = true;
 }
 
 /// Calls a server of the same node, which takes the names in the call as they are.

@@ -30,6 +30,8 @@ impl Protocol for ReceiverPoll {
     type Call = (u8, String, Vec<Serial>);
     type Reply = Vec<Serial>;
     type Cast = Never;
+
+    const __IS_OF_LIBRARY: bool = true;
 }
 
 impl ReceiverPoll {

@@ -10,7 +10,7 @@ pub(super) const MAX_LEVELS: u16 = 512;
 
 /// The maximum stack use for one value, in bytes: half of a Rust thread's default stack. Types with
 /// large stack frames, such as those with long arrays, would overflow before [`MAX_LEVELS`].
-const MAX_STACK: usize = 1 << 20;
+const MAX_STACK: u32 = 1 << 20;
 
 /// Stack use is measured only from this level on, so that shallow values cost only a counter.
 const MEASURED_FROM: u16 = 16;
@@ -22,8 +22,8 @@ pub(super) const TOO_DEEP: &str = "the value is nested too deeply; make it flatt
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Depth {
     level: u16,
-    /// An address in the stack at level [`MEASURED_FROM`].
-    stack_start: usize,
+    /// The low bits of an address in the stack at level [`MEASURED_FROM`]. Each stack frame has copies of this.
+    stack_start: u32,
 }
 
 impl Depth {
@@ -37,11 +37,12 @@ impl Depth {
     #[cold]
     #[inline(never)]
     fn check_limits(mut self) -> Option<Self> {
-        let here = core::ptr::from_ref(&self.level).addr();
+        let here = core::ptr::from_ref(&self.level).addr() as u32;
         if self.level == MEASURED_FROM {
             self.stack_start = here;
         }
-        (self.level <= MAX_LEVELS && here.abs_diff(self.stack_start) <= MAX_STACK).then_some(self)
+        let used = (here.wrapping_sub(self.stack_start) as i32).unsigned_abs();
+        (self.level <= MAX_LEVELS && used <= MAX_STACK).then_some(self)
     }
 }
 

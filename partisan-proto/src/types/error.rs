@@ -328,10 +328,10 @@ pub enum OpenError {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The nodes have no protocol version in common, or one of them runs a release before 0.1.12.
+    /// The nodes have no protocol version in common, or one of them runs a release before 0.2.1.
     #[error(
         "the other node's release is too old or too new for this one; if any node runs a release \
-         before 0.1.12, upgrade the whole cluster to 0.1.12 first"
+         before 0.2.1, upgrade the whole cluster to 0.2.1 first"
     )]
     Version,
     /// The nodes belong to different clusters.

@@ -5,7 +5,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::Bounded;
+use crate::types::{Bounded, without_trailer};
 
 /// The maximum length of [`ReasonBytes`] and of a panic text, in bytes.
 pub const MAX_REASON: usize = 32 << 10;
@@ -126,7 +126,7 @@ impl ReasonText {
 impl ReasonBytes {
     /// The bytes as text, if they are UTF-8 without control characters other than white space.
     fn text(&self) -> Option<&str> {
-        let text = core::str::from_utf8(&self.0).ok()?;
+        let text = core::str::from_utf8(without_trailer(&self.0)).ok()?;
         let is_unprintable = |character: char| character.is_control() && !character.is_whitespace();
         (!text.contains(is_unprintable)).then_some(text)
     }
@@ -136,7 +136,7 @@ impl fmt::Debug for ReasonBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.text() {
             Some(text) => fmt::Debug::fmt(text, f),
-            None => write!(f, "b\"{}\"", self.0.escape_ascii()),
+            None => write!(f, "b\"{}\"", without_trailer(&self.0).escape_ascii()),
         }
     }
 }

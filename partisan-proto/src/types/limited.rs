@@ -25,32 +25,50 @@ pub(crate) struct Limited<T, C = ()> {
 
 /// What the elements of a container are.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Shape {
+pub(crate) enum Shape {
     Sequence,
     Tuple,
     Fields(&'static [&'static str]),
     Variants(&'static [&'static str]),
 }
 
-/// Observes the serde calls that decode a value. `()` ignores them.
-pub(super) trait Check: Copy {
+impl Shape {
+    /// A tuple of one element equals that element.
     #[inline]
-    fn on_kind(&self, _: Kind) {}
-
-    /// The check for the contents of a container.
-    #[inline]
-    fn within(self, _: Shape) -> Self {
-        self
+    const fn of_tuple(len: usize) -> Self {
+        if len == 1 { Self::Sequence } else { Self::Tuple }
     }
+}
 
-    /// The next element of the container is decoded.
+/// Observes the serde calls that decode a value. `()` ignores them. It is copied into each stack frame of a nested
+/// value, so what only a container needs is a type of its own.
+pub(crate) trait Check: Copy {
+    type Container: ContainerCheck<Element = Self>;
+
     #[inline]
-    fn on_element(&mut self) {}
+    fn on_kind(self, _: Kind) {}
+
+    fn within(self, shape: Shape) -> Self::Container;
+}
+
+/// Observes the elements of one container.
+pub(crate) trait ContainerCheck {
+    type Element: Check;
+
+    fn element(&self) -> Self::Element;
+
+    /// The next element is about to be decoded, if there is one.
+    #[inline]
+    fn before_element(&self) {}
+
+    /// The next element is decoded.
+    #[inline]
+    fn on_element(&self) {}
 
     /// Decodes the identifier of a variant.
     #[inline]
     fn variant<'de, S: DeserializeSeed<'de>, D: Deserializer<'de>>(
-        self,
+        &self,
         seed: S,
         from: D,
     ) -> Result<S::Value, D::Error> {
@@ -58,8 +76,21 @@ pub(super) trait Check: Copy {
     }
 }
 
-impl Check for () {}
+impl Check for () {
+    type Container = ();
 
+    #[inline]
+    fn within(self, _: Shape) {}
+}
+
+impl ContainerCheck for () {
+    type Element = ();
+
+    #[inline]
+    fn element(&self) {}
+}
+
+#[cfg(feature = "erlang")]
 impl<T> Limited<T> {
     #[inline]
     pub(crate) fn new(inner: T) -> Self {
@@ -67,7 +98,7 @@ impl<T> Limited<T> {
     }
 }
 
-impl<T, C: Copy> Limited<T, C> {
+impl<T, C> Limited<T, C> {
     #[inline]
     pub(super) fn checking(inner: T, check: C) -> Self {
         Self { inner, depth: Depth::default(), check }
@@ -75,18 +106,14 @@ impl<T, C: Copy> Limited<T, C> {
 
     /// Wraps `inner` at the current depth.
     #[inline]
-    fn wrap<U>(&self, inner: U) -> Limited<U, C> {
-        Limited { inner, depth: self.depth, check: self.check }
+    fn wrap<U, K>(&self, inner: U, check: K) -> Limited<U, K> {
+        Limited { inner, depth: self.depth, check }
     }
+}
 
-    /// Wraps `inner` one level deeper, or fails if that exceeds the limit.
-    #[inline]
-    fn wrap_nested<U, E: Error>(&self, inner: U) -> Result<Limited<U, C>, E> {
-        match self.depth.descend() {
-            Some(depth) => Ok(Limited { inner, depth, check: self.check }),
-            None => Err(E::custom(TOO_DEEP)),
-        }
-    }
+#[cold]
+fn too_deep<T, E: Error>() -> Result<T, E> {
+    Err(E::custom(TOO_DEEP))
 }
 
 /// Forwards the methods for scalars. For ignored values, the format itself limits the depth.
@@ -101,7 +128,7 @@ macro_rules! leaves {
 }
 
 macro_rules! containers {
-    ($($method:ident($($name:ident: $type:ty),*) $(=> $kind:ident)? $(, within $shape:expr)?;)*) => {
+    ($($method:ident($($name:ident: $type:ty),*) $(=> $kind:ident)?, within $shape:expr;)*) => {
         $(#[inline]
         fn $method<V: Visitor<'de>>(
             self,
@@ -109,9 +136,8 @@ macro_rules! containers {
             visitor: V,
         ) -> Result<V::Value, Self::Error> {
             $(self.check.on_kind(Kind::$kind);)?
-            let check = self.check$(.within($shape))?;
-            let visitor = Limited { inner: Visit(visitor), depth: self.depth, check };
-            self.inner.$method($($name,)* visitor)
+            let container = self.check.within($shape);
+            self.inner.$method($($name,)* Limited { inner: Visit(visitor), depth: self.depth, check: &container })
         })*
     };
 }
@@ -131,14 +157,14 @@ impl<'de, D: Deserializer<'de>, C: Check> Deserializer<'de> for Limited<D, C> {
     }
 
     containers! {
-        deserialize_any();
-        deserialize_option() => Option;
+        deserialize_any(), within Shape::Sequence;
+        deserialize_option() => Option, within Shape::Sequence;
         deserialize_seq() => Sequence, within Shape::Sequence;
         deserialize_map() => Sequence, within Shape::Tuple;
-        deserialize_tuple(len: usize), within Shape::Tuple;
-        deserialize_unit_struct(name: &'static str);
-        deserialize_newtype_struct(name: &'static str);
-        deserialize_tuple_struct(name: &'static str, len: usize), within Shape::Tuple;
+        deserialize_tuple(len: usize), within Shape::of_tuple(len);
+        deserialize_unit_struct(name: &'static str), within Shape::Sequence;
+        deserialize_newtype_struct(name: &'static str), within Shape::Sequence;
+        deserialize_tuple_struct(name: &'static str, len: usize), within Shape::of_tuple(len);
         deserialize_struct(name: &'static str, fields: &'static [&'static str]), within Shape::Fields(fields);
         deserialize_enum(name: &'static str, variants: &'static [&'static str]), within Shape::Variants(variants);
     }
@@ -161,7 +187,7 @@ macro_rules! visits {
     };
 }
 
-impl<'de, V: Visitor<'de>, C: Check> Visitor<'de> for Limited<Visit<V>, C> {
+impl<'de, V: Visitor<'de>, C: ContainerCheck> Visitor<'de> for Limited<Visit<V>, &C> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -188,32 +214,35 @@ impl<'de, V: Visitor<'de>, C: Check> Visitor<'de> for Limited<Visit<V>, C> {
 
     #[inline]
     fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<V::Value, D::Error> {
-        let from = self.wrap_nested(from)?;
-        self.inner.0.visit_some(from)
+        let Some(depth) = self.depth.descend() else { return too_deep() };
+        self.inner.0.visit_some(Limited { inner: from, depth, check: self.check.element() })
     }
 
     #[inline]
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<V::Value, D::Error> {
-        let from = self.wrap_nested(from)?;
-        self.inner.0.visit_newtype_struct(from)
+        let Some(depth) = self.depth.descend() else { return too_deep() };
+        self.inner.0.visit_newtype_struct(Limited {
+            inner: from,
+            depth,
+            check: self.check.element(),
+        })
     }
 
     #[inline]
     fn visit_seq<A: SeqAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
-        let access = self.wrap_nested(access)?;
-        self.inner.0.visit_seq(access)
+        let Some(depth) = self.depth.descend() else { return too_deep() };
+        self.inner.0.visit_seq(Limited { inner: access, depth, check: self.check })
     }
 
     #[inline]
     fn visit_map<A: MapAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
-        let access = self.wrap_nested(access)?;
-        self.inner.0.visit_map(access)
+        let Some(depth) = self.depth.descend() else { return too_deep() };
+        self.inner.0.visit_map(Limited { inner: access, depth, check: self.check })
     }
 
     #[inline]
     fn visit_enum<A: EnumAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
-        let access = self.wrap(access);
-        self.inner.0.visit_enum(access)
+        self.inner.0.visit_enum(Limited { inner: access, depth: self.depth, check: self.check })
     }
 }
 
@@ -222,12 +251,11 @@ impl<'de, S: DeserializeSeed<'de>, C: Check> DeserializeSeed<'de> for Limited<S,
 
     #[inline]
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<S::Value, D::Error> {
-        let from = self.wrap(from);
-        self.inner.deserialize(from)
+        self.inner.deserialize(Limited { inner: from, depth: self.depth, check: self.check })
     }
 }
 
-impl<'de, A: SeqAccess<'de>, C: Check> SeqAccess<'de> for Limited<A, C> {
+impl<'de, A: SeqAccess<'de>, C: ContainerCheck> SeqAccess<'de> for Limited<A, &C> {
     type Error = A::Error;
 
     #[inline]
@@ -235,7 +263,8 @@ impl<'de, A: SeqAccess<'de>, C: Check> SeqAccess<'de> for Limited<A, C> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        let seed = self.wrap(seed);
+        let seed = self.wrap(seed, self.check.element());
+        self.check.before_element();
         let element = self.inner.next_element_seed(seed);
         if let Ok(Some(_)) = element {
             self.check.on_element();
@@ -249,7 +278,7 @@ impl<'de, A: SeqAccess<'de>, C: Check> SeqAccess<'de> for Limited<A, C> {
     }
 }
 
-impl<'de, A: MapAccess<'de>, C: Check> MapAccess<'de> for Limited<A, C> {
+impl<'de, A: MapAccess<'de>, C: ContainerCheck> MapAccess<'de> for Limited<A, &C> {
     type Error = A::Error;
 
     #[inline]
@@ -257,7 +286,7 @@ impl<'de, A: MapAccess<'de>, C: Check> MapAccess<'de> for Limited<A, C> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        let seed = self.wrap(seed);
+        let seed = self.wrap(seed, self.check.element());
         let key = self.inner.next_key_seed(seed);
         if let Ok(Some(_)) = key {
             self.check.on_element();
@@ -267,7 +296,7 @@ impl<'de, A: MapAccess<'de>, C: Check> MapAccess<'de> for Limited<A, C> {
 
     #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        let seed = self.wrap(seed);
+        let seed = self.wrap(seed, self.check.element());
         let value = self.inner.next_value_seed(seed);
         self.check.on_element();
         value
@@ -279,9 +308,9 @@ impl<'de, A: MapAccess<'de>, C: Check> MapAccess<'de> for Limited<A, C> {
     }
 }
 
-impl<'de, A: EnumAccess<'de>, C: Check> EnumAccess<'de> for Limited<A, C> {
+impl<'de, A: EnumAccess<'de>, C: ContainerCheck> EnumAccess<'de> for Limited<A, &C> {
     type Error = A::Error;
-    type Variant = Limited<A::Variant, C>;
+    type Variant = Limited<A::Variant, C::Element>;
 
     #[inline]
     fn variant_seed<S: DeserializeSeed<'de>>(
@@ -290,14 +319,16 @@ impl<'de, A: EnumAccess<'de>, C: Check> EnumAccess<'de> for Limited<A, C> {
     ) -> Result<(S::Value, Self::Variant), A::Error> {
         let Self { inner, depth, check } = self;
         let (name, inner) = inner.variant_seed(Identifier(seed, check))?;
-        Ok((name, Limited { inner, depth, check }))
+        Ok((name, Limited { inner, depth, check: check.element() }))
     }
 }
 
 /// The seed of a variant's identifier.
-struct Identifier<S, C>(S, C);
+struct Identifier<'a, S, C>(S, &'a C);
 
-impl<'de, S: DeserializeSeed<'de>, C: Check> DeserializeSeed<'de> for Identifier<S, C> {
+impl<'de, S: DeserializeSeed<'de>, C: ContainerCheck> DeserializeSeed<'de>
+    for Identifier<'_, S, C>
+{
     type Value = S::Value;
 
     #[inline]
@@ -310,7 +341,7 @@ impl<'de, A: VariantAccess<'de>, C: Check> VariantAccess<'de> for Limited<A, C> 
     type Error = A::Error;
 
     containers! {
-        tuple_variant(len: usize), within Shape::Tuple;
+        tuple_variant(len: usize), within Shape::of_tuple(len);
         struct_variant(fields: &'static [&'static str]), within Shape::Fields(fields);
     }
 
@@ -321,7 +352,7 @@ impl<'de, A: VariantAccess<'de>, C: Check> VariantAccess<'de> for Limited<A, C> 
 
     #[inline]
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
-        let seed = self.wrap_nested(seed)?;
-        self.inner.newtype_variant_seed(seed)
+        let Some(depth) = self.depth.descend() else { return too_deep() };
+        self.inner.newtype_variant_seed(Limited { inner: seed, depth, check: self.check })
     }
 }

@@ -7,7 +7,7 @@ mod depth;
 mod error;
 pub(crate) mod escape;
 mod exit_reason;
-pub(crate) mod fingerprint;
+mod fingerprint;
 mod id;
 pub(crate) mod limited;
 pub(crate) mod log;
@@ -20,6 +20,7 @@ pub(crate) mod planted;
 mod process;
 pub(crate) mod random;
 pub(crate) mod ranges;
+mod read_error;
 mod readable;
 mod reference;
 pub(crate) mod rtt;
@@ -44,8 +45,7 @@ pub use error::{
     TlsError,
 };
 pub use exit_reason::{ExitReason, MAX_REASON, ReasonBytes, ReasonText};
-pub use fingerprint::NotRead;
-pub(crate) use fingerprint::{Encoded, Fingerprint, MISMATCH};
+pub(crate) use fingerprint::{unwrap_ok, wrap_in_ok};
 pub use id::{
     ChannelId, ChannelName, ClusterName, ConnectionId, Epoch, HandlerId, HandlerName, Incarnation,
     Instance, LabelId, LabelName, MessageId, NAME_LIMIT, NodeId, NodeName, ProcessName, Tag,
@@ -54,6 +54,8 @@ pub use id::{
 pub use process::{MonitorId, ProcessId, ReplyTo, RequestId, Serial, Target, TimerId};
 pub use random::Seed;
 pub(crate) use random::{Nonces, Random};
+pub(crate) use read_error::MISMATCH_ADVICE;
+pub use read_error::{NotRead, ReadError};
 pub use reference::{ParseReferenceError, Reference, ReferenceError};
 #[cfg(feature = "cbor")]
 pub(crate) use self_describing::Explanation;
@@ -62,11 +64,13 @@ pub(crate) use self_describing::Explanation;
 pub use self_describing::{Binary, read_declared, read_or_explain, write_declared};
 #[cfg(feature = "cbor")]
 pub use self_describing::{SelfDescribing, SelfDescribingError};
-pub(crate) use serialized::{NotWritten, append, append_flat, into_payload, write_stored};
-pub use serialized::{write_behind, write_whole};
+pub(crate) use serialized::{
+    NotWritten, TypeOwner, append, append_flat, into_payload, write_payload,
+};
+pub use serialized::{write_behind, write_checked, write_whole};
 pub use spec::{Address, ChannelSpec, Host, MAX_ADDRESSES, MAX_TAGS, Member, NodeSpec};
 pub use time::{Duration, Instant};
 pub use trace::TraceParent;
-pub(crate) use trailer::{FEATURE_TRAILERS, without_trailer};
+pub(crate) use trailer::without_trailer;
 pub use whole::read_whole;
 pub(crate) use whole::{read_exact, read_flat};

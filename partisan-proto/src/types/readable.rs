@@ -45,6 +45,8 @@ pub(super) struct Elements<'a, F: Output> {
     is_first_field: bool,
     /// How many named fields are written.
     position: u32,
+    /// Whether this is a struct or a tuple of one element, which equals that element.
+    is_single: bool,
 }
 
 /// Writes a value, if it can be read back.
@@ -68,12 +70,27 @@ fn descend(depth: Depth) -> Result<Depth, Error> {
 impl<'a, F: Output> Elements<'a, F> {
     #[inline]
     fn new(to: &'a mut postcard::Serializer<F>, above: Depth) -> Result<Self, Error> {
-        Ok(Self { to, depth: descend(above)?, is_first_field: false, position: 0 })
+        Ok(Self {
+            to,
+            depth: descend(above)?,
+            is_first_field: false,
+            position: 0,
+            is_single: false,
+        })
     }
 
     #[inline]
-    fn fields(to: &'a mut postcard::Serializer<F>, above: Depth) -> Result<Self, Error> {
-        Ok(Self { to, depth: descend(above)?, is_first_field: true, position: 0 })
+    fn tuple(to: &'a mut postcard::Serializer<F>, above: Depth, len: usize) -> Result<Self, Error> {
+        Ok(Self { is_single: len == 1, ..Self::new(to, above)? })
+    }
+
+    #[inline]
+    fn fields(
+        to: &'a mut postcard::Serializer<F>,
+        above: Depth,
+        len: usize,
+    ) -> Result<Self, Error> {
+        Ok(Self { is_first_field: true, ..Self::tuple(to, above, len)? })
     }
 
     #[inline]
@@ -85,7 +102,9 @@ impl<'a, F: Output> Elements<'a, F> {
     #[inline]
     fn write_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         self.write(value)?;
-        self.to.output.record().on_kind(Kind::Element);
+        if !self.is_single {
+            self.to.output.record().on_kind(Kind::Element);
+        }
         Ok(())
     }
 
@@ -103,7 +122,9 @@ impl<'a, F: Output> Elements<'a, F> {
         if core::mem::take(&mut self.is_first_field) && is_tag(type_name::<T>()) {
             return Err(Error::WontImplement);
         }
-        self.to.output.record().on_field(self.position, name);
+        if !self.is_single {
+            self.to.output.record().on_field(self.position, name);
+        }
         self.position += 1;
         self.write_element(value)
     }
@@ -217,7 +238,7 @@ impl<'a, F: Output> Serializer for Readable<'a, F> {
 
     #[inline]
     fn serialize_tuple(self, len: usize) -> Result<Elements<'a, F>, Error> {
-        Elements::new(self.0.serialize_tuple(len)?, self.1)
+        Elements::tuple(self.0.serialize_tuple(len)?, self.1, len)
     }
 
     #[inline]
@@ -226,7 +247,7 @@ impl<'a, F: Output> Serializer for Readable<'a, F> {
         name: &'static str,
         len: usize,
     ) -> Result<Elements<'a, F>, Error> {
-        Elements::new(self.0.serialize_tuple_struct(name, len)?, self.1)
+        Elements::tuple(self.0.serialize_tuple_struct(name, len)?, self.1, len)
     }
 
     #[inline]
@@ -238,7 +259,7 @@ impl<'a, F: Output> Serializer for Readable<'a, F> {
         len: usize,
     ) -> Result<Elements<'a, F>, Error> {
         self.record().on_variant(index, variant);
-        Elements::new(self.0.serialize_tuple_variant(name, index, variant, len)?, self.1)
+        Elements::tuple(self.0.serialize_tuple_variant(name, index, variant, len)?, self.1, len)
     }
 
     #[inline]
@@ -249,7 +270,7 @@ impl<'a, F: Output> Serializer for Readable<'a, F> {
 
     #[inline]
     fn serialize_struct(self, name: &'static str, len: usize) -> Result<Elements<'a, F>, Error> {
-        Elements::fields(self.0.serialize_struct(name, len)?, self.1)
+        Elements::fields(self.0.serialize_struct(name, len)?, self.1, len)
     }
 
     #[inline]
@@ -261,7 +282,7 @@ impl<'a, F: Output> Serializer for Readable<'a, F> {
         len: usize,
     ) -> Result<Elements<'a, F>, Error> {
         self.record().on_variant(index, variant);
-        Elements::new(self.0.serialize_struct_variant(name, index, variant, len)?, self.1)
+        Elements::tuple(self.0.serialize_struct_variant(name, index, variant, len)?, self.1, len)
     }
 
     #[inline]

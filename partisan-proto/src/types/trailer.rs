@@ -1,5 +1,4 @@
-//! Finds the trailer of a payload: the bytes after a typed value that describe its type. This release
-//! writes none, and skips those of the next.
+//! Finds the trailer of a payload: the bytes after a typed value that describe its type.
 //!
 //! ```text
 //! payload = value  contents  mark
@@ -17,39 +16,40 @@ const MARK_LEN: usize = 6;
 const CODE_BITS: u32 = 6;
 const CHECK_BITS: u32 = 34;
 /// The highest code of a trailer without contents.
-const MAX_SHORT_CODE: u8 = 15;
+pub(super) const MAX_SHORT_CODE: u8 = 15;
 
-/// The [`Hello::features`](crate::wire::Hello::features) bit for skipping trailers. Only the handshake of the next
-/// release reads it, so it need not be among the 32 bits that `Routes` keeps.
-pub(crate) const FEATURE_TRAILERS: u64 = 1 << 32;
+/// A trailer, without its check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Trailer<'a> {
+    pub(super) code: u8,
+    pub(super) contents: &'a [u8],
+}
 
 /// The value in a payload, without any trailer.
 #[inline]
-pub(crate) fn without_trailer(payload: &[u8]) -> &[u8] {
-    let Some((rest, found @ [first, .., 0xFF])) = payload.split_last_chunk::<MARK_LEN>() else {
-        return payload;
-    };
+#[must_use]
+pub fn without_trailer(payload: &[u8]) -> &[u8] {
+    split(payload).map_or(payload, |(value, _)| value)
+}
+
+/// Splits a payload into its value and its trailer. `None` if it has no trailer.
+#[inline]
+pub(super) fn split(payload: &[u8]) -> Option<(&[u8], Trailer<'_>)> {
+    let (rest, found) = payload.split_last_chunk::<MARK_LEN>()?;
+    let [first, .., 0xFF] = *found else { return None };
     let code = first % (1 << CODE_BITS);
-    match rest.len().checked_sub(code.saturating_sub(MAX_SHORT_CODE).into()) {
-        Some(value_len) if *found == mark(value_len, code) => &rest[..value_len],
-        _ => payload,
-    }
+    let value_len = rest.len().checked_sub(code.saturating_sub(MAX_SHORT_CODE).into())?;
+    let (value, contents) = rest.split_at(value_len);
+    (*found == mark(value_len, code)).then_some((value, Trailer { code, contents }))
 }
 
 /// The last bytes of a trailer with this code, after a value of this length.
 #[inline]
-const fn mark(value_len: usize, code: u8) -> [u8; MARK_LEN] {
+pub(super) const fn mark(value_len: usize, code: u8) -> [u8; MARK_LEN] {
     // The factor is odd, so no two lengths have the same check.
     let check = (value_len as u64 + 1).wrapping_mul(0x2_78DD_E6E5) % (1 << CHECK_BITS);
     let [a, b, c, d, e, ..] = (check << CODE_BITS | code as u64).to_le_bytes();
     [a, b, c, d, e, 0xFF]
-}
-
-/// Appends a trailer with this code to a value, as a later release does.
-#[cfg(test)]
-pub(crate) fn with_trailer(value: &[u8], code: u8) -> alloc::vec::Vec<u8> {
-    let contents = alloc::vec![7; code.saturating_sub(MAX_SHORT_CODE).into()];
-    [value, &contents, &mark(value.len(), code)].concat()
 }
 
 #[cfg(test)]
@@ -59,38 +59,25 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::types::{Fingerprint, read_exact, read_whole};
+
+    fn payload(value: &[u8], code: u8) -> Vec<u8> {
+        let contents = alloc::vec![7; code.saturating_sub(MAX_SHORT_CODE).into()];
+        [value, &contents, &mark(value.len(), code)].concat()
+    }
 
     #[test]
     fn the_layout_is_frozen() {
-        assert_eq!(with_trailer(&[21], 4), [21, 0x84, 0x72, 0xF3, 0x6E, 0x3C, 0xFF]);
-        assert_eq!(with_trailer(b"ab", 17), [b'a', b'b', 7, 7, 0xD1, 0x2B, 0x6D, 0xA6, 0xDA, 0xFF]);
-    }
-
-    #[test]
-    fn readers_skip_a_trailer_and_never_take_it_for_data() {
-        for code in 0..64 {
-            assert_eq!(read_whole(&with_trailer(&[21], code)), Ok(21_u32));
-            assert_eq!(Fingerprint::read(None, &with_trailer(&[21], code)), Ok(21_u32));
-
-            // This number is also the length of the trailer.
-            let number = with_trailer(&[with_trailer(&[], code).len() as u8], code);
-            assert!(read_whole::<Vec<u8>>(&number).is_err());
-            assert!(Fingerprint::read::<Vec<u8>>(None, &number).is_err());
-        }
-    }
-
-    #[test]
-    fn bytes_that_never_have_a_trailer_may_end_like_one() {
-        let lookalike = with_trailer(&[6], 0);
-        assert_eq!(read_exact(&lookalike), Ok(&lookalike[1..]));
+        assert_eq!(payload(&[21], 4), [21, 0x84, 0x72, 0xF3, 0x6E, 0x3C, 0xFF]);
+        assert_eq!(payload(b"ab", 17), [b'a', b'b', 7, 7, 0xD1, 0x2B, 0x6D, 0xA6, 0xDA, 0xFF]);
     }
 
     proptest! {
         #[test]
         fn a_trailer_with_any_code_is_found(value: Vec<u8>, code in 0..64_u8) {
-            let payload = with_trailer(&value, code);
-            prop_assert_eq!(without_trailer(&payload), &value[..]);
+            let payload = payload(&value, code);
+            let (found, trailer) = split(&payload).unwrap();
+            prop_assert_eq!((found, trailer.code), (&value[..], code));
+            prop_assert_eq!(value.len() + trailer.contents.len() + MARK_LEN, payload.len());
         }
 
         #[test]
@@ -99,9 +86,9 @@ mod tests {
             value: Vec<u8>,
             [inner, outer] in [0..64_u8, 0..64_u8],
         ) {
-            let enclosing = [head, with_trailer(&value, inner)].concat();
+            let enclosing = [head, payload(&value, inner)].concat();
             prop_assert_eq!(without_trailer(&enclosing), &enclosing[..]);
-            let payload = with_trailer(&enclosing, outer);
+            let payload = payload(&enclosing, outer);
             prop_assert_eq!(without_trailer(&payload), &enclosing[..]);
         }
     }

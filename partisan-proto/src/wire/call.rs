@@ -9,21 +9,13 @@ use super::header::{Header, postcard_len};
 use super::varint::{put_varint, take_varint, varint_len};
 use super::{Frame, ProcessAt};
 use crate::types::{
-    Duration, Failure, Fingerprint, Incarnation, ProcessName, RequestId, Serial, TraceParent,
-    append_flat,
+    Duration, Failure, Incarnation, ProcessName, RequestId, Serial, TraceParent, append_flat,
 };
-
-/// The [`Hello::features`](super::Hello::features) bit for the fingerprints of requests and replies.
-pub(crate) const FEATURE_FINGERPRINTS: u64 = 1 << 27;
 
 /// The marker in the top 16 bits of a request number that says that the request has a timeout.
 const TIMED: u64 = 0x71AE;
 /// As [`TIMED`], for a request that also carries a trace context.
 const TRACED: u64 = 0x71AF;
-/// Toggles either marker for a request whose payload begins with a [`Fingerprint`].
-const FINGERPRINT_BIT: u64 = 2;
-/// The marker of such a request without a trace context, and of such a reply.
-const FINGERPRINTED: u64 = TIMED ^ FINGERPRINT_BIT;
 const NUMBER_BITS: u32 = 48;
 const OWNER_BITS: u32 = 40;
 
@@ -111,7 +103,7 @@ impl RequestHeader {
     /// ID. The outer `None` means that no timeout was encoded.
     pub fn take_timeout(&mut self) -> Option<Option<Duration>> {
         let RequestId { owner, number } = &mut self.request;
-        if !matches!((*number >> NUMBER_BITS) | FINGERPRINT_BIT, TIMED | TRACED) {
+        if !matches!(*number >> NUMBER_BITS, TIMED | TRACED) {
             return None;
         }
         let time = owner.0 >> OWNER_BITS;
@@ -123,11 +115,13 @@ impl RequestHeader {
     /// Subtracts the time for which a request has waited from its timeout, if it has one. Returns
     /// `false` if no time is left.
     pub(crate) fn shorten_timeout(&mut self, waited: Duration) -> bool {
-        let marker = self.request.number >> NUMBER_BITS;
+        let is_traced = self.request.number >> NUMBER_BITS == TRACED;
         let Some(timeout) = self.take_timeout() else { return true };
         let left = timeout.map(|timeout| timeout.saturating_sub(waited));
         *self = self.clone().with_timeout(left);
-        self.request.number ^= (TIMED ^ marker) << NUMBER_BITS;
+        if is_traced {
+            self.mark_trace();
+        }
         left != Some(Duration::ZERO)
     }
 
@@ -147,78 +141,27 @@ impl RequestHeader {
         is_timed
     }
 
-    /// Marks the payload as beginning with a [`Fingerprint`]. Call this last.
-    /// Returns `false` and changes nothing unless [`RequestHeader::with_timeout`] has marked the header.
-    ///
-    /// ```text
-    /// number  = 0x71AC, or 0x71AD with a trace context  number:48
-    /// payload = fingerprint[16]  request  [trace context]
-    /// ```
-    #[doc(hidden)]
-    pub const fn mark_fingerprint(&mut self) -> bool {
-        let is_timed = matches!(self.request.number >> NUMBER_BITS, TIMED | TRACED);
-        if is_timed {
-            self.request.number ^= FINGERPRINT_BIT << NUMBER_BITS;
-        }
-        is_timed
-    }
-
-    /// Removes the fingerprint from a payload and its mark from the header, and returns it.
-    #[inline]
-    pub(crate) fn take_fingerprint(&mut self, payload: &mut Bytes) -> Option<Fingerprint> {
-        if !self.has_fingerprint() {
-            return None;
-        }
-        self.request.number ^= FINGERPRINT_BIT << NUMBER_BITS;
-        split_off_fingerprint(payload)
-    }
-
-    const fn has_fingerprint(&self) -> bool {
-        matches!((self.request.number >> NUMBER_BITS) ^ FINGERPRINT_BIT, TIMED | TRACED)
-    }
-
-    /// Removes the trace context and any fingerprint from a payload, and returns the former. Call this
-    /// before [`RequestHeader::take_timeout`], which removes the mark.
+    /// Removes the trace context from a payload, and returns it. Call this before
+    /// [`RequestHeader::take_timeout`], which removes the mark.
     #[inline]
     pub fn take_trace(&self, payload: &mut Bytes) -> Option<TraceParent> {
-        if self.has_fingerprint() {
-            split_off_fingerprint(payload);
-        }
-        let (request, trace) = self.split_at_trace(payload);
+        let (request, trace) = self.split_trace(payload);
         let length = request.len();
         let trace = TraceParent::from_bytes(trace);
         payload.truncate(length);
         trace
     }
 
-    /// Splits a payload into the request and the bytes of its trace context, without any fingerprint.
+    /// Splits a payload into the request and the bytes of its trace context.
     #[inline]
-    pub(crate) fn split_trace<'a>(&self, payload: &'a [u8]) -> (&'a [u8], &'a [u8]) {
-        let payload = if self.has_fingerprint() { without_fingerprint(payload) } else { payload };
-        self.split_at_trace(payload)
-    }
-
-    #[inline]
-    const fn split_at_trace<'a>(&self, payload: &'a [u8]) -> (&'a [u8], &'a [u8]) {
+    pub(crate) const fn split_trace<'a>(&self, payload: &'a [u8]) -> (&'a [u8], &'a [u8]) {
         match payload.len().checked_sub(TraceParent::LENGTH) {
-            Some(length) if (self.request.number >> NUMBER_BITS) | FINGERPRINT_BIT == TRACED => {
+            Some(length) if self.request.number >> NUMBER_BITS == TRACED => {
                 payload.split_at(length)
             }
             _ => (payload, &[]),
         }
     }
-}
-
-fn without_fingerprint(payload: &[u8]) -> &[u8] {
-    payload.get(Fingerprint::LENGTH..).unwrap_or_default()
-}
-
-#[inline]
-fn split_off_fingerprint(payload: &mut Bytes) -> Option<Fingerprint> {
-    let length = payload.len().min(Fingerprint::LENGTH);
-    let fingerprint = Fingerprint::from_bytes(&payload[..length]);
-    bytes::Buf::advance(payload, length);
-    fingerprint
 }
 
 impl ReplyHeader {
@@ -229,70 +172,9 @@ impl ReplyHeader {
         request: RequestId { owner: Serial(u64::MAX), number: 0 },
         failure: None,
     };
-
-    /// Whether the number of this request has no bits in the place of [`ReplyHeader::mark_fingerprint`].
-    pub(crate) const fn can_mark(request: RequestId) -> bool {
-        request.number >> NUMBER_BITS == 0
-    }
-
-    /// Marks the payload as beginning with a [`Fingerprint`].
-    ///
-    /// ```text
-    /// number  = 0x71AC  number:48
-    /// payload = fingerprint[16]  reply
-    /// ```
-    #[doc(hidden)]
-    pub const fn mark_fingerprint(&mut self) {
-        self.request.number |= FINGERPRINTED << NUMBER_BITS;
-    }
-
-    /// Removes the fingerprint from a payload and its mark from the header, and returns it. For drivers.
-    #[doc(hidden)]
-    #[inline]
-    pub fn take_fingerprint(&mut self, payload: &mut Bytes) -> Option<Fingerprint> {
-        let call = self.call();
-        (core::mem::replace(&mut self.request, call) != call)
-            .then(|| split_off_fingerprint(payload))?
-    }
-
-    /// The identifier of the request, without any mark. For drivers.
-    #[doc(hidden)]
-    #[inline]
-    #[must_use]
-    pub const fn call(&self) -> RequestId {
-        let RequestId { owner, number } = self.request;
-        match number >> NUMBER_BITS {
-            FINGERPRINTED => RequestId { owner, number: number & ((1 << NUMBER_BITS) - 1) },
-            _ => self.request,
-        }
-    }
-
-    /// The reply in a payload, without any fingerprint.
-    pub(crate) fn reply_in<'a>(&self, payload: &'a [u8]) -> &'a [u8] {
-        if self.call() == self.request { payload } else { without_fingerprint(payload) }
-    }
 }
 
 impl Frame {
-    /// A copy of a request or a reply without its fingerprint. `None` if it has none. For simulators.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn without_fingerprint(&self) -> Option<Self> {
-        match self {
-            Self::Request { header, payload } if header.has_fingerprint() => {
-                let (mut header, mut payload) = (header.clone(), payload.clone());
-                header.take_fingerprint(&mut payload);
-                Some(Self::Request { header, payload })
-            }
-            Self::Reply { header, payload } if header.call() != header.request => {
-                let (mut header, mut payload) = (header.clone(), payload.clone());
-                header.take_fingerprint(&mut payload);
-                Some(Self::Reply { header, payload })
-            }
-            _ => None,
-        }
-    }
-
     /// Whether this is the last frame of calls on a lane of a node that shuts down. It has the form of a
     /// reply, but belongs to no call.
     #[doc(hidden)]

@@ -9,18 +9,15 @@ use bytes::Bytes;
 use super::frame::KIND_BYTES;
 use super::header::header_len;
 use super::{Frame, ReplyHeader, RequestHeader, encode, encode_reply, encode_request};
-use crate::types::Fingerprint;
 
 /// A [`Frame`] on the fast path of calls. A request or a reply has no box around its header, and
 /// may borrow its payload, because the first clone of a payload allocates.
-///
-/// A sender keeps the fingerprint apart from the payload that it precedes, which saves a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallFrame<'a> {
     /// As [`Frame::Request`].
-    Request(RequestHeader, Option<Fingerprint>, Cow<'a, Bytes>),
+    Request(RequestHeader, Cow<'a, Bytes>),
     /// As [`Frame::Reply`].
-    Reply(ReplyHeader, Option<Fingerprint>, Cow<'a, Bytes>),
+    Reply(ReplyHeader, Cow<'a, Bytes>),
     /// A withdrawal, or a frame that stays in order with calls.
     Other(Frame),
 }
@@ -31,12 +28,8 @@ impl CallFrame<'_> {
     #[must_use]
     pub fn payload_frame_len(&self) -> usize {
         match self {
-            Self::Request(header, fingerprint, payload) => {
-                KIND_BYTES + header_len(header) + body_len(*fingerprint, payload)
-            }
-            Self::Reply(header, fingerprint, payload) => {
-                KIND_BYTES + header_len(header) + body_len(*fingerprint, payload)
-            }
+            Self::Request(header, payload) => KIND_BYTES + header_len(header) + payload.len(),
+            Self::Reply(header, payload) => KIND_BYTES + header_len(header) + payload.len(),
             Self::Other(frame) => frame.payload_frame_len(),
         }
     }
@@ -46,14 +39,12 @@ impl CallFrame<'_> {
     pub fn encode_start(&self, out: &mut Vec<u8>) -> &Bytes {
         static NOTHING: Bytes = Bytes::new();
         match self {
-            Self::Request(header, fingerprint, payload) => {
-                encode_request(header, body_len(*fingerprint, payload), out);
-                fingerprint.inspect(|it| out.extend_from_slice(&it.to_bytes()));
+            Self::Request(header, payload) => {
+                encode_request(header, payload.len(), out);
                 payload
             }
-            Self::Reply(header, fingerprint, payload) => {
-                encode_reply(header, body_len(*fingerprint, payload), out);
-                fingerprint.inspect(|it| out.extend_from_slice(&it.to_bytes()));
+            Self::Reply(header, payload) => {
+                encode_reply(header, payload.len(), out);
                 payload
             }
             Self::Other(frame) => {
@@ -67,8 +58,8 @@ impl CallFrame<'_> {
 impl From<Frame> for CallFrame<'_> {
     fn from(frame: Frame) -> Self {
         match frame {
-            Frame::Request { header, payload } => Self::Request(*header, None, Cow::Owned(payload)),
-            Frame::Reply { header, payload } => Self::Reply(*header, None, Cow::Owned(payload)),
+            Frame::Request { header, payload } => Self::Request(*header, Cow::Owned(payload)),
+            Frame::Reply { header, payload } => Self::Reply(*header, Cow::Owned(payload)),
             other => Self::Other(other),
         }
     }
@@ -77,26 +68,14 @@ impl From<Frame> for CallFrame<'_> {
 impl From<CallFrame<'_>> for Frame {
     fn from(frame: CallFrame<'_>) -> Self {
         match frame {
-            CallFrame::Request(header, fingerprint, payload) => {
-                Self::Request { header: Box::new(header), payload: body(fingerprint, payload) }
+            CallFrame::Request(header, payload) => {
+                Self::Request { header: Box::new(header), payload: payload.into_owned() }
             }
-            CallFrame::Reply(header, fingerprint, payload) => {
-                Self::Reply { header: Box::new(header), payload: body(fingerprint, payload) }
+            CallFrame::Reply(header, payload) => {
+                Self::Reply { header: Box::new(header), payload: payload.into_owned() }
             }
             CallFrame::Other(frame) => frame,
         }
-    }
-}
-
-#[inline]
-fn body_len(fingerprint: Option<Fingerprint>, payload: &[u8]) -> usize {
-    fingerprint.map_or(0, |_| Fingerprint::LENGTH) + payload.len()
-}
-
-fn body(fingerprint: Option<Fingerprint>, payload: Cow<'_, Bytes>) -> Bytes {
-    match fingerprint {
-        Some(fingerprint) => [&fingerprint.to_bytes()[..], &payload].concat().into(),
-        None => payload.into_owned(),
     }
 }
 
@@ -137,8 +116,8 @@ mod tests {
             change in any::<(Index, u8)>(),
         ) {
             match frame.into() {
-                CallFrame::Request(header, ..) => assert_matches_postcard(&header, change),
-                CallFrame::Reply(header, ..) => assert_matches_postcard(&header, change),
+                CallFrame::Request(header, _) => assert_matches_postcard(&header, change),
+                CallFrame::Reply(header, _) => assert_matches_postcard(&header, change),
                 CallFrame::Other(other) => panic!("{other:?}"),
             }
         }

@@ -10,9 +10,6 @@ use thiserror::Error;
 use super::{Bounded, ControlMessage};
 use crate::types::{NodeId, NotWritten, read_exact, write_whole};
 
-/// The [`Hello::features`](super::Hello::features) bit for accepting a [`CustomMessage`].
-pub const FEATURE_CUSTOM: u64 = 1 << 5;
-
 /// The maximum length of a [`Custom::NAME`], in bytes.
 pub const MAX_CUSTOM_NAME: usize = 32;
 /// The maximum length of a [`CustomMessage`]'s content, in bytes.
@@ -78,10 +75,6 @@ pub enum CustomError {
     /// There is no session with the peer.
     #[error("there is no session with node {0}; send after `Change::PeerUp`")]
     NotConnected(NodeId),
-    /// The peer takes no custom messages. This does not occur, because the handshake requires
-    /// [`FEATURE_CUSTOM`].
-    #[error("node {0} takes no custom messages; upgrade it")]
-    Unsupported(NodeId),
     /// The encoded value is too long.
     #[error("the value takes {len} bytes, and the limit is {max}; make it smaller")]
     TooLarge {

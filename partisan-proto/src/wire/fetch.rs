@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 use super::Custom;
 use crate::types::{Instance, MessageId};
 
-/// The [`Hello::features`](super::Hello::features) bit for nodes that send and accept a [`FetchMessage`].
-pub(crate) const FEATURE_FETCH: u64 = 1 << 25;
-
 /// A node sends [`FetchMessage::Arrived`] whenever this many requested bytes have arrived on a link.
 pub(crate) const FETCH_ACK_INTERVAL: u64 = 4 << 10;
 

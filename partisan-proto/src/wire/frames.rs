@@ -148,12 +148,8 @@ impl Frames {
     #[inline]
     pub fn take_call(&mut self) -> Option<CallFrame<'static>> {
         match frame_at(self.undecoded())? {
-            (bytes, REQUEST) => {
-                self.take_with_header(bytes, |header, body| CallFrame::Request(header, None, body))
-            }
-            (bytes, REPLY) => {
-                self.take_with_header(bytes, |header, body| CallFrame::Reply(header, None, body))
-            }
+            (bytes, REQUEST) => self.take_with_header(bytes, CallFrame::Request),
+            (bytes, REPLY) => self.take_with_header(bytes, CallFrame::Reply),
             _ => None,
         }
     }

@@ -11,11 +11,11 @@ use crate::types::{ChannelName, ClusterName, Epoch, Incarnation, NodeId, NodeNam
 /// The version of the protocol that this library speaks.
 pub const PROTOCOL_VERSION: u16 = 1;
 
-/// The [`Hello::features`] that every node has announced since 0.1.12. A node refuses a peer that
+/// The [`Hello::features`] that every node has announced since 0.2.1. A node refuses a peer that
 /// lacks one, so no other code needs to check them.
 ///
-/// These are the bits 0, 1, 3 to 5, 7 to 9, 11, 12, 14, 19 and 22 to 24. Nodes of 0.1.12 check them
-/// one by one, so none of them can be reused.
+/// These are the bits 0, 1, 3 to 5, 7 to 9, 11, 12, 14, 19, 22 to 26 and 32. Nodes of the last release
+/// check them, so none of them can be reused. Neither can bit 27, which those nodes read.
 ///
 /// | Bit | What the node supports |
 /// |---|---|
@@ -23,11 +23,14 @@ pub const PROTOCOL_VERSION: u16 = 1;
 /// | 1 | Flow control: it pauses sending when a receiver asks it to |
 /// | 3 | Signals on the lanes of all channels, in FIFO order with a process's messages |
 /// | 4, 7, 8 | Lease messages, fencing tokens, and the exchange of lease options with previous voters |
-/// | 5 | [Custom messages](super::FEATURE_CUSTOM) |
+/// | 5 | [Custom messages](super::Custom) |
 /// | 9, 11 | [Timeouts](super::RequestHeader::with_timeout) and [trace contexts](super::RequestHeader::mark_trace) in requests |
 /// | 12 | Direct control broadcasts, which it does not forward to peers that the origin has sent them to |
 /// | 14 | Acknowledgments and credit for broadcasts, and address lookups on the membership connection |
-pub const BASELINE_FEATURES: u64 = 0x01C8_5BBB;
+/// | 25 | Fetches of broadcasts within a congestion window |
+/// | 26 | Proofs of new secrets on an open connection |
+/// | 32 | It skips or checks the [trailer](crate::types::write_checked) of a typed value |
+pub const BASELINE_FEATURES: u64 = 0x1_07C8_5BBB;
 
 /// The [`Hello::features`] bit for upgrading a connection to TLS. An acceptor sets it only if the
 /// connector did. See [`Hello::begins_tls`].

@@ -89,7 +89,6 @@ pub(crate) use batch::{
     BatchBuilder, BatchCursor, FEATURE_BROADCAST_BATCHES, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES,
 };
 pub use broadcast::{BroadcastMessage, MAX_BROADCAST_HEADER, MAX_KEY};
-pub(crate) use call::FEATURE_FINGERPRINTS;
 pub use call::{MAX_REQUEST_HEADER, ReplyHeader, RequestHeader, ServerAt};
 pub(crate) use call_frame::CallFrame;
 pub use compress::COMPRESS_FROM;
@@ -97,16 +96,14 @@ pub use control::{
     Accept, Confirm, ControlMessage, Delta, Digest, Entry, GoodbyeReason, Gossip,
     MAX_CONTROL_FRAME, MAX_DELTA, MAX_SUMMARY, Presence, Proof, Request, Summary, SummaryEntry,
 };
-pub use custom::{
-    Custom, CustomError, CustomMessage, FEATURE_CUSTOM, MAX_CUSTOM_MESSAGE, MAX_CUSTOM_NAME,
-};
+pub use custom::{Custom, CustomError, CustomMessage, MAX_CUSTOM_MESSAGE, MAX_CUSTOM_NAME};
 pub(crate) use custom::{is_reserved_name, write_custom};
 pub use delivery::{
     Acknowledgement, CausalHeader, Dependency, Elsewhere, InOrder, MAX_DEPENDENCIES, MAX_RANGES,
     NewestHeader, ReliableHeader, Terms,
 };
 pub(crate) use discovery::{DiscoveryBegan, HAS_DISCOVERY, HAS_NO_DISCOVERY};
-pub(crate) use fetch::{FEATURE_FETCH, FETCH_ACK_INTERVAL, FetchMessage};
+pub(crate) use fetch::{FETCH_ACK_INTERVAL, FetchMessage};
 pub use flow::{FlowMessage, ReceiverId};
 pub use frame::{
     Decoded, Frame, MAX_HELLO_FRAME, MIN_FRAME_LIMIT, compress_frame, decode, encode, missing,
@@ -147,7 +144,7 @@ pub use relay::{
 };
 pub(crate) use relay::{RelayMessage, RelayNotice};
 pub(crate) use scamp::{Introduction, ScampMessage};
-pub(crate) use secrets::{FEATURE_SECRET_PROOFS, SecretProofs};
+pub(crate) use secrets::SecretProofs;
 pub(crate) use star::{StarMessage, StarPiece};
 pub use tls::{MAX_CERTIFICATE, MAX_CHAIN, MAX_SIGNATURE, RenewedCertificate, tls_protocol};
 

@@ -4,9 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Custom, Proof};
 
-/// The [`Hello::features`](super::Hello::features) bit for nodes that send and accept [`SecretProofs`].
-pub(crate) const FEATURE_SECRET_PROOFS: u64 = 1 << 26;
-
 /// The proofs of the sender's current and previous secret. Unlike other custom messages, they travel on each lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SecretProofs(pub(crate) [Option<Proof>; 2]);

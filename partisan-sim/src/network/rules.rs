@@ -51,9 +51,6 @@ impl Rules {
 
     /// Decides what happens to this frame.
     pub(crate) fn judge(&mut self, frame: &InFlight<'_>) -> Verdict {
-        // Like an interposer, a rule sees only the payload, and a rewrite drops the fingerprint.
-        let plain = self.0.first().and_then(|_| frame.frame.without_fingerprint());
-        let frame = &InFlight { frame: plain.as_ref().unwrap_or(frame.frame), ..*frame };
         let verdicts = self.0.iter_mut().map(|rule| rule(frame));
         verdicts.into_iter().find(|verdict| *verdict != Verdict::Pass).unwrap_or(Verdict::Pass)
     }

@@ -202,8 +202,7 @@ fn kind_of(frame: &Frame) -> Kind {
 }
 
 fn show(frame: &Frame) -> String {
-    let plain = frame.without_fingerprint();
-    match plain.as_ref().unwrap_or(frame) {
+    match frame {
         Frame::App { payload, .. } => format!("App({} bytes)", payload.len()),
         Frame::Relayed { header, payload } => format!(
             "Relayed({:?} #{} to {:?}, ttl {}, {} bytes)",

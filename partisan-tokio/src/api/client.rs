@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 use partisan_proto::internals::services::RunningTimeout;
-use partisan_proto::internals::types::Encoded;
 use partisan_proto::processes::client::{Request, ServiceError};
 use partisan_proto::processes::groups::GroupServer;
 use partisan_proto::types::{CallError, Failure, Target};
@@ -57,13 +56,10 @@ impl Node {
         // A request may take several calls. `on_answer` returns `None` until it is complete.
         loop {
             let call = match request.write(self.id) {
-                Ok((server, bytes, timeout)) => {
-                    let payload = Encoded { bytes, fingerprint: request.fingerprint() };
-                    match request.running_timeout() {
-                        Some(timeout) => self.call_while_running(server, payload, timeout),
-                        None => self.call_service(server, payload, timeout),
-                    }
-                }
+                Ok((server, payload, timeout)) => match request.running_timeout() {
+                    Some(timeout) => self.call_while_running(server, payload, timeout),
+                    None => self.call_service(server, payload, timeout),
+                },
                 Err(error) => return Ok(Err(error)),
             };
             let answer = match call.await {
@@ -71,7 +67,7 @@ impl Node {
                 Err(RequestError::Call(error)) => Err(error),
                 Err(error) => return Err(error),
             };
-            if let Some(outcome) = request.on_encoded_answer(answer, (self.id, &is_down)) {
+            if let Some(outcome) = request.on_answer(answer, (self.id, &is_down)) {
                 return Ok(outcome);
             }
         }
@@ -81,9 +77,9 @@ impl Node {
     fn call_service(
         &self,
         server: Target,
-        payload: Encoded,
+        payload: Bytes,
         timeout: Duration,
-    ) -> Boxed<'_, Result<Encoded, RequestError>> {
+    ) -> Boxed<'_, Result<Bytes, RequestError>> {
         Boxed::new(self.call_untraced(server.into(), payload, timeout.into()))
     }
 
@@ -91,9 +87,9 @@ impl Node {
     fn call_while_running(
         &self,
         server: Target,
-        payload: Encoded,
+        payload: Bytes,
         mut timeout: RunningTimeout,
-    ) -> Boxed<'_, Result<Encoded, RequestError>> {
+    ) -> Boxed<'_, Result<Bytes, RequestError>> {
         // A task of the node counts the steps, because the caller may have no timers, and a
         // simulated pause may not stop it. Dropping the set ends that task.
         let steps = self.driver.machine.task(TaskKind::Node, async move {

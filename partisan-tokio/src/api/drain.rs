@@ -1,10 +1,9 @@
 //! Draining: moving the keyed servers off a host that keeps running.
 
 use partisan_proto::processes::keyed::{HostRequest, KeyedOptions};
-use partisan_proto::types::Target;
+use partisan_proto::types::{Target, read_whole};
 
 use crate::api::Node;
-use crate::api::calls::decoded;
 use crate::api::calls::{CallOptions, RequestError};
 use crate::api::sending::Recipient;
 
@@ -52,6 +51,7 @@ impl Node {
         options: CallOptions,
     ) -> Result<bool, RequestError> {
         let router = Target::from((host.id(), kind.router_name().clone()));
-        decoded(self.call_untraced(router.into(), request.write().into(), options).await?)
+        read_whole(&self.call_untraced(router.into(), request.write(), options).await?)
+            .map_err(RequestError::Decode)
     }
 }

@@ -88,8 +88,8 @@ pub enum GroupError {
     /// The node could not start its group server.
     #[error("the group server does not start: {0}")]
     Start(#[from] ServerStartError),
-    /// The group server did not reply.
-    #[error("the group server does not answer: {0}")]
+    /// The group server did not reply, or a value in its reply has another type.
+    #[error("the request to the group server fails: {0}")]
     Request(#[from] RequestError),
     /// The process runs on another node.
     #[error("{0:?} runs on another node; make this request there")]

@@ -17,7 +17,7 @@ use partisan_proto::processes::client::{self, ServiceError};
 use partisan_proto::processes::keyed::{
     CreateServer, KEYED_PREFIX, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, MAX_KEY,
 };
-use partisan_proto::types::{CallError, Failure, ProcessId};
+use partisan_proto::types::{CallError, Failure, NotRead, ProcessId};
 use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 
@@ -458,9 +458,7 @@ fn of_call(error: RequestError) -> Result<CallError, KeyedError> {
     match error {
         RequestError::Call(error) => Ok(error),
         RequestError::Encode(error) => Err(KeyedError::NotSent(NotWritten(&error).to_string())),
-        RequestError::Decode(error) => {
-            Err(KeyedError::Decode(partisan_proto::types::NotRead(&error).to_string()))
-        }
+        RequestError::Decode(error) => Err(KeyedError::Decode(NotRead(&error).to_string())),
         _ => Err(KeyedError::Stopped),
     }
 }

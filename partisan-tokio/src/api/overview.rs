@@ -48,7 +48,7 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<Overview, RequestError> {
         let function = function(node.into().id(), FULL_OVERVIEW)?;
-        let answer = self.call_untraced(function, Bytes::new().into(), options.into()).await?;
-        Overview::read(&answer.bytes).map_err(RequestError::Decode)
+        let answer = self.call_untraced(function, Bytes::new(), options.into()).await?;
+        Overview::read(&answer).map_err(RequestError::Decode)
     }
 }

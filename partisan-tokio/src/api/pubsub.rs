@@ -10,7 +10,7 @@ use partisan_proto::processes::behaviour::ServerProcess;
 use partisan_proto::processes::client::{Request, ServiceError, check_fan_out};
 use partisan_proto::processes::groups::GroupServer;
 use partisan_proto::processes::topics::{TopicCall, TopicName};
-use partisan_proto::types::{CallError, read_whole, write_whole};
+use partisan_proto::types::{CallError, read_whole, write_checked};
 use partisan_proto::{ChannelId, CommandError, NodeId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -160,7 +160,7 @@ impl Fake {
     ) -> Result<(), TopicError> {
         // Apply the same validation as a real topic.
         TopicCall::publish(topic, ChannelId::DEFAULT, message)?;
-        let payload = write_whole(message).map_err(SendError::Encode)?;
+        let payload = write_checked(message).map_err(SendError::Encode)?;
         self.published.lock().entry(topic.as_str().into()).or_default().push(payload);
         Ok(())
     }

@@ -8,15 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::TryFutureExt;
 use partisan_proto::driver::built_in::{
     IS_ALIVE, PROCESS_INFO, PROCESSES, SPAWN, SpawnRequest, WHEREIS,
 };
 use partisan_proto::interface::{Call, Lane, ProcessAct, Server};
 use partisan_proto::internals::call::SharedCallers;
-use partisan_proto::internals::types::Encoded;
 use partisan_proto::processes::behaviour::supervisor::Place;
-use partisan_proto::types::{CallError, Failure, RequestId, write_whole};
+use partisan_proto::types::{CallError, Failure, ReadError, RequestId, read_whole, write_checked};
 use partisan_proto::{CommandError, ExitReason, NodeId, ProcessId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,6 +31,7 @@ use crate::driver::rpc::functions::{Factory, typed};
 use crate::driver::rpc::runners::REQUEST;
 use crate::types::error::NodeError;
 use crate::types::panics::Contained;
+use crate::types::refusals::Refusals;
 
 /// Places a supervised child on another node, which must have registered the child's code with
 /// [`Node::register_spawnable`]: see
@@ -64,7 +63,7 @@ fn spawn_request(
     options: SpawnOptions,
     held: bool,
 ) -> Result<SpawnRequest, RequestError> {
-    let argument = write_whole(argument).map_err(RequestError::Encode)?.into();
+    let argument = write_checked(argument).map_err(RequestError::Encode)?.into();
     Ok(SpawnRequest {
         spawnable: ProcessName::new(spawnable)?,
         argument,
@@ -139,8 +138,7 @@ impl Node {
         Fut: Future<Output = Result<Bytes, Failure>> + Send + 'static,
     {
         let run = Contained::new("a function", run);
-        let function = move |payload: Encoded| run(payload.bytes).map_ok(Encoded::from);
-        self.driver.add_function(name, Arc::new(move |payload| Box::pin(function(payload))))
+        self.driver.add_function(name, Arc::new(move |payload| Box::pin(run(payload))))
     }
 
     /// Removes a registered function. Calls in progress go on, and queued casts still run. Returns
@@ -226,8 +224,7 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<(), RequestError> {
         self.budget.spend().await;
-        let Encoded { bytes: payload, fingerprint } =
-            Encoded::write(argument).map_err(RequestError::Encode)?;
+        let payload = write_checked(argument).map_err(RequestError::Encode)?;
         let server = function(node, name)?;
         let options = options.into();
         let (timeout, lane) = (options.timeout, options.lane());
@@ -245,7 +242,7 @@ impl Node {
         self.in_order().await;
         own.gone().map_or(Ok(()), Err)?;
         let request = RequestId::of_cast(own.id.serial, own.number());
-        let call = (Call { request, server, payload, timeout, lane }, fingerprint);
+        let call = Call { request, server, payload, timeout, lane };
         let is_cast = true;
         let mut cast = PendingCall::any(Arc::clone(&self.driver), &self.order, call, is_cast).await;
         // A cast has an outcome only if it was rejected.
@@ -464,8 +461,11 @@ where
     Fut: Future<Output: IntoExitReason> + Send + 'static,
 {
     let run = Contained::new("a spawnable", run);
+    let refusals = Refusals::default();
     Arc::new(move |argument| {
-        let argument: T = partisan_proto::types::read_whole(argument)?;
+        let argument: T = read_whole(argument).map_err(ReadError::from).inspect_err(|error| {
+            refusals.log("a spawnable has refused its argument", error, std::any::type_name::<T>());
+        })?;
         let run = F::clone(&run);
         Ok(Box::new(move |driver, requests, state| {
             let process = Process::new(Node::new(driver, requests), state);

@@ -16,7 +16,7 @@ use partisan_proto::internals::driver::RecordFrame;
 use partisan_proto::internals::driver::fast_path::Fence;
 use partisan_proto::internals::types::{append, into_payload};
 use partisan_proto::internals::wire::AppHeader;
-use partisan_proto::types::{Target, write_whole};
+use partisan_proto::types::{Target, write_checked};
 use partisan_proto::wire::Destination;
 use partisan_proto::{ChannelId, Command, CommandError, NodeId, NodeName};
 use serde::Serialize;
@@ -320,7 +320,7 @@ impl Node {
         let options = options.clone().with_destination(Destination::of(&target));
         match self.send(target.node(), message, &options).await {
             Err(SendError::Command(error)) if error.lacks_session() && !options.envelope.relay => {
-                let payload = write_whole(message).map_err(SendError::Encode)?;
+                let payload = write_checked(message).map_err(SendError::Encode)?;
                 Box::pin(self.queue_or_send(sender, target.node(), payload, &options)).await
             }
             result => result,

@@ -12,8 +12,8 @@ use std::task::{Context, Poll};
 
 use futures_util::{Stream, StreamExt};
 use partisan_proto::processes::topics::{
-    REQUEST_PATIENCE, TOPIC_SERVER, TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal,
-    TopicServer, WhenFull,
+    REQUEST_PATIENCE, TOPIC_SERVER, TopicCall, TopicCounts, TopicEvent, TopicMessage, TopicName,
+    TopicRefusal, TopicServer, WhenFull,
 };
 use partisan_proto::types::{CallError, Failure};
 use partisan_proto::{ChannelId, ProcessId};
@@ -30,6 +30,7 @@ use crate::calls::RequestError;
 use crate::driver::services::{PublishLock, Publishers, Services};
 use crate::process::SpawnOptions;
 use crate::types::boxed::Boxed;
+use crate::types::refusals::Refusals;
 use crate::{Node, NodeError, SendError};
 
 pub use patterns::{Pattern, PatternSubscriber};
@@ -62,6 +63,7 @@ pub struct Topic<T> {
 #[doc(alias = "consumer")]
 pub struct Subscriber<T> {
     subscription: Subscription,
+    refusals: Refusals,
     message: PhantomData<fn() -> T>,
 }
 
@@ -180,7 +182,7 @@ impl<T> Topic<T> {
         let topic = self.shared.of.topic.clone();
         let subscription =
             Subscription::begin(self.pubsub.node()?, topic, when_full, options).await?;
-        Ok(Subscriber { subscription, message: PhantomData })
+        Ok(Subscriber { subscription, refusals: Refusals::default(), message: PhantomData })
     }
 
     /// Subscribes an existing local process until it exits, as [`Topic::subscribe`] does. The
@@ -317,7 +319,7 @@ impl<T: DeserializeOwned> Subscriber<T> {
     /// Receives the next event if one is queued, without waiting. `None` does not say whether the
     /// subscription has ended; [`Subscriber::recv`] does.
     pub fn try_recv(&mut self) -> Option<TopicEvent<T>> {
-        self.subscription.try_next(TopicEvent::read_unnamed)
+        self.subscription.try_next(|payload| read_event(payload, &self.refusals))
     }
 }
 
@@ -325,8 +327,22 @@ impl<T: DeserializeOwned> Stream for Subscriber<T> {
     type Item = TopicEvent<T>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.subscription.poll_next(cx, TopicEvent::read_unnamed)
+        let Self { subscription, refusals, .. } = &mut *self;
+        subscription.poll_next(cx, |payload| read_event(payload, refusals))
     }
+}
+
+/// Decodes a message to a subscriber. [`TopicEvent::Unreadable`] has no error, so this logs its cause.
+#[inline]
+fn read_event<T: DeserializeOwned>(payload: &[u8], refusals: &Refusals) -> Option<TopicEvent<T>> {
+    let event = TopicEvent::read_unnamed(payload);
+    if matches!(event, Some(TopicEvent::Unreadable))
+        && let Some(TopicEvent::Message(message)) = TopicMessage::read(payload)
+        && let Err(error) = message.decode::<T>()
+    {
+        refusals.log("a publication does not decode", &error, std::any::type_name::<T>());
+    }
+    event
 }
 
 // Written by hand, because derives would require the same traits of `T`.

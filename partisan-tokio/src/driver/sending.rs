@@ -8,10 +8,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use partisan_proto::driver::queues::Share;
 use partisan_proto::interface::{Lane, Server};
+use partisan_proto::internals::driver::drop_trailer;
 use partisan_proto::internals::driver::fast_path::{LanePicker, SendPath};
-use partisan_proto::internals::types::Encoded;
 use partisan_proto::internals::wire::{AppHeader, FRAME_PREFIX};
 use partisan_proto::types::{CallError, Failure, HandlerId};
 use partisan_proto::wire::Destination;
@@ -142,15 +143,21 @@ impl Driver {
             return Err(SendBlocked::NoSession);
         }
 
-        let bytes = envelope.frame_bytes(payload.len());
         // The peer's limit does not count the four bytes of the length prefix.
-        let pick = || published.lane(to, *channel, *key, bytes - 4);
+        let pick = |len| published.lane(to, *channel, *key, envelope.frame_bytes(len) - 4);
+        let shorter;
+        let (mut lane, payload) = match pick(payload.len()) {
+            Ok(lane) => (lane, payload),
+            Err(error @ CommandError::PayloadTooLarge { .. }) => {
+                shorter = drop_trailer(&payload.to_bytes()).ok_or(error)?;
+                (pick(shorter.len())?, Payload::Shared(&shorter))
+            }
+            Err(error) => return Err(published.routes.explain(error).into()),
+        };
         let enqueue = |lane: &Arc<Connection>| {
             let message = Outgoing::App { header, payload, may_relay: *relay };
             self.enqueue_behind_calls(lane, message, Admit::IfRoom).map(drop)
         };
-
-        let mut lane = pick().map_err(|error| published.routes.explain(error))?;
         if published.routes.is_held(to, &header.destination) {
             return Err(SendBlocked::Paused);
         }
@@ -159,7 +166,7 @@ impl Driver {
         if result == Err(EnqueueError::Full) {
             // Reset this thread's lane affinity, and retry if another lane is less loaded.
             PICKER.take();
-            if let Ok(other) = pick()
+            if let Ok(other) = pick(payload.len())
                 && other.id != lane.id
             {
                 lane = other;
@@ -203,7 +210,7 @@ impl Driver {
     }
 
     /// Logs an `rpc_cast` that has failed. One that was not sent, or found no capacity, counts as lost.
-    pub(crate) fn on_cast_outcome(&self, server: &Server, outcome: &Result<Encoded, CallError>) {
+    pub(crate) fn on_cast_outcome(&self, server: &Server, outcome: &Result<Bytes, CallError>) {
         let Server::Function(to, function) = server else { return };
         let cause = match outcome {
             Err(CallError::NotSent(error)) => return self.on_cast_lost(*to, &error.clone().into()),

@@ -211,6 +211,8 @@ impl<S: Protocol> Protocol for Locked<S> {
     type Call = S::Call;
     type Reply = S::Reply;
     type Cast = S::Cast;
+
+    const __IS_OF_LIBRARY: bool = S::__IS_OF_LIBRARY;
 }
 
 impl<S: GenServer + Sync> GenServer for Locked<S> {

@@ -52,6 +52,7 @@ use crate::io::network::protocols::ErlangConnections;
 use crate::io::tls::Tls;
 use crate::io::{Machine, NodeRuntime, SteadyClock};
 use crate::types::log_limit::LogLimit;
+use crate::types::refusals::Refusals;
 use crate::types::send_gate::SendGate;
 use crate::types::sync::Mutex;
 use crate::types::watch;
@@ -113,7 +114,7 @@ pub(crate) struct DriverCounters {
     pub(crate) report_limit: Mutex<ReportLimit>,
     pub(crate) casts_lost: AtomicU64,
     pub(crate) failed_casts: Mutex<LogLimit>,
-    pub(crate) refused_types: Mutex<LogLimit>,
+    pub(crate) refused_types: Refusals,
     pub(crate) refused_releases: Mutex<LogLimit>,
     pub(crate) servers_killed: AtomicU64,
     pub(crate) runtime_lags: AtomicU64,

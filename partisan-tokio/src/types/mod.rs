@@ -9,6 +9,7 @@ pub(crate) mod local_address;
 pub(crate) mod log_limit;
 pub(crate) mod panics;
 pub(crate) mod payloads;
+pub(crate) mod refusals;
 pub(crate) mod scheduling;
 pub(crate) mod send_gate;
 pub(crate) mod sync;

@@ -204,21 +204,21 @@ async fn a_keyed_handler_that_blocks_its_thread_is_logged_and_may_still_reply() 
 }
 
 #[tokio::test]
-async fn a_node_before_0_1_12_is_refused_with_one_warning() {
+async fn a_node_before_0_2_1_is_refused_with_one_warning() {
     in_own_process(async || {
         let log = Log::install();
         let node = start("a@127.0.0.1").await;
         let cluster = node.config().cluster.clone();
         let channel = "membership".parse().unwrap();
         let mut hello = Hello::of_stranger(cluster, "old@h".parse().unwrap(), channel, [7; 32]);
-        hello.features &= !(1 << 24);
+        hello.features &= !(1 << 32);
 
         for _ in 0..3 {
             let mut raw = crate::support::RawPeer::connect(&node).await;
             raw.send(&Frame::Hello(Box::new(hello.clone()))).await;
             assert_eq!(raw.frames_until_closed().await, [Frame::Refuse(Refusal::Version.into())]);
         }
-        assert_eq!(log.complaints("upgrade the whole cluster to 0.1.12 first").len(), 1);
+        assert_eq!(log.complaints("upgrade the whole cluster to 0.2.1 first").len(), 1);
     })
     .await;
 }

@@ -11,12 +11,11 @@ use crate::connections::peers::Peers;
 use crate::connections::proof::{AuthState, Prover};
 use crate::interface::{Context, Me, Notification};
 use crate::types::{
-    ChannelId, Epoch, FEATURE_TRAILERS, Incarnation, Instance, Misbehaviour, NodeId, NodeSpec,
-    Nonces, Refusal, Seed,
+    ChannelId, Epoch, Incarnation, Instance, Misbehaviour, NodeId, NodeSpec, Nonces, Refusal, Seed,
 };
 use crate::wire::{
-    BASELINE_FEATURES, FEATURE_BROADCAST_BATCHES, FEATURE_FETCH, FEATURE_FINGERPRINTS,
-    FEATURE_ON_DEMAND, FEATURE_SECRET_PROOFS, FEATURE_TLS, Hello, Role, VersionRange,
+    BASELINE_FEATURES, FEATURE_BROADCAST_BATCHES, FEATURE_ON_DEMAND, FEATURE_TLS, Hello, Role,
+    VersionRange,
 };
 
 /// What all handshakes of a node share: the source of its hellos and proofs.
@@ -102,10 +101,6 @@ impl Identity {
         Hello {
             versions: VersionRange::OURS,
             features: BASELINE_FEATURES
-                | FEATURE_FETCH
-                | FEATURE_FINGERPRINTS
-                | FEATURE_SECRET_PROOFS
-                | FEATURE_TRAILERS
                 | u64::from(of.dial_kind)
                 | self.discovery.features(cx)
                 | if config.on_demand.enabled { FEATURE_ON_DEMAND } else { 0 }

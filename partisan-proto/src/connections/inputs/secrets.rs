@@ -52,7 +52,7 @@ impl Connections {
     fn prove_secrets(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
         let table = &mut self.engine.table;
         if table.open(id).is_some()
-            && let Some(voucher) = table.vouchers.get_mut(&id).filter(|it| it.is_renewable)
+            && let Some(voucher) = table.vouchers.get_mut(&id)
             && !core::mem::replace(&mut voucher.has_proved, true)
             && let Ok(message) =
                 ControlMessage::custom(&voucher.prove(&self.identity.keys(cx.config)))

@@ -98,7 +98,6 @@ impl Session {
             epoch,
             max_frame: new.max_frame.max(MIN_FRAME_LIMIT),
             anchor: new.connection,
-            reads_lz4: true,
             channels: Lanes::none_open(lane_counts),
         };
         cx.routes.up(routes, new.features);

@@ -154,7 +154,7 @@ fn a_hello_is_refused_if_it_lacks_any_feature_of_the_baseline() {
     }
     assert!(
         alloc::format!("{}", Refusal::Version)
-            .ends_with("upgrade the whole cluster to 0.1.12 first")
+            .ends_with("upgrade the whole cluster to 0.2.1 first")
     );
 }
 

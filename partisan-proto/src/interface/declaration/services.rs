@@ -134,6 +134,9 @@ pub(crate) mod keyed {
     /// Marks a request that the handler of a keyed server makes. The request follows.
     pub(crate) const NESTED: Mark = Mark::new(*b"kn");
 
+    /// The first byte of a call that one router passes to another.
+    pub(crate) const RELAYED: u8 = 7;
+
     // The first bytes of the control requests between routers.
     pub(crate) const QUESTION: u8 = 2;
     pub(crate) const RESTART: u8 = 4;

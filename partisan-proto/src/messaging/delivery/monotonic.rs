@@ -11,6 +11,7 @@ use super::outgoing::Outgoing;
 use super::receivers::is_permanently_missing;
 use super::reused_numbers::hash_content;
 use super::sending::want_session;
+use crate::interface::oversize::fit;
 use crate::interface::{Action, Answer, Context, Delivery, Lane, Routes, Send, Transport};
 use crate::types::ordered::OrderedSet;
 use crate::types::{ChannelId, CommandError, Instance, NodeId};
@@ -69,7 +70,7 @@ impl Deliveries {
         let place = place_of(Lane { channel, key }, &destination);
         let number = self.outgoing.get(&to).map_or(self.used, |it| it.newest.last()) + 1;
         let header = Box::new(NewestHeader { place, number, destination });
-        routes.fits(to, Frame::Newest { header, payload }.payload_frame_len())
+        routes.fits(to, fit(routes, to, Frame::Newest { header, payload }).payload_frame_len())
     }
 
     /// The places that count toward the limit for a value to `to`. Those of nodes that are down

@@ -110,7 +110,6 @@ mod tests {
             instance: Instance { node: PEER, incarnation: Incarnation(1) },
             epoch: Epoch(1),
             max_frame: 1 << 20,
-            reads_lz4: false,
             anchor,
             channels: channels.into(),
         };

@@ -238,9 +238,6 @@ impl EffectDriver for Port<'_> {
 
     fn revoke(&mut self, number: u64) {
         self.host.mailboxes.revoke(self.process, number);
-        if let Some(process) = self.host.processes.get_mut(&self.process) {
-            process.runner.callers.fingerprints.forget(number);
-        }
     }
 
     fn signal(&mut self, signal: Signal) {

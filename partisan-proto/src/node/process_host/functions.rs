@@ -17,7 +17,7 @@ use crate::processes::call::{Take, Turn};
 use crate::processes::host::{NameRefused, catch_as_failure};
 use crate::processes::{Actor, Input};
 use crate::types::ordered::OrderedMap;
-use crate::types::{Bounded, Failure, Fingerprint, ProcessName, ReplyTo, Serial};
+use crate::types::{Bounded, Failure, ProcessName, ReplyTo, Serial};
 
 /// A function that any node can call by name. It runs on the driver's thread, so it must return
 /// quickly. Slow work belongs in a process, which can reply later.
@@ -122,35 +122,16 @@ impl ProcessHost {
         None
     }
 
-    /// Gives the node the trace context and the fingerprint of the call or reply that an event makes.
-    pub(super) fn pass_metadata(&mut self, node: &mut Node, event: &Event) {
+    /// Gives the node the trace context of the call that an event makes.
+    pub(super) fn pass_trace(&mut self, node: &mut Node, event: &Event) {
         let Some(parts) = node.optional.get_mut() else { return };
         parts.calls.trace = None;
-        parts.calls.answered.get_or_insert_default();
         if let Event::Process { process, act } = event
-            && let Some(process) = self.processes.get_mut(process)
+            && let ProcessAct::Call { number, .. } = **act
         {
-            parts.calls.fingerprint = process.runner.take_fingerprint(act);
-            if let ProcessAct::Call { number, .. } = **act {
-                parts.calls.trace = process.runner.take_trace(number);
-            }
+            parts.calls.trace =
+                self.processes.get_mut(process).and_then(|it| it.runner.take_trace(number));
         }
-    }
-
-    /// Gives each process the fingerprints of the replies that an event has brought it.
-    pub(super) fn collect_fingerprints(&mut self, node: &mut Node) {
-        let Some(parts) = node.optional.get_mut() else { return };
-        parts.calls.fingerprint = None;
-        for (call, fingerprint) in parts.calls.answered.iter_mut().flat_map(|it| it.drain(..)) {
-            if let Some(process) = self.processes.get_mut(&call.owner) {
-                process.runner.callers.fingerprints.queued.insert(call.number, fingerprint);
-            }
-        }
-    }
-
-    /// The fingerprint of the reply that an attached process has just received, if it is to this call.
-    pub(crate) fn answer_fingerprint(&self, process: Serial, number: u64) -> Option<Fingerprint> {
-        self.processes.get(&process)?.runner.callers.fingerprints.of_answer(number)
     }
 
     /// Notifies each server process of its requests that are no longer pending.

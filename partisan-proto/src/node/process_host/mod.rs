@@ -63,7 +63,7 @@ use self::mailboxes::Mailboxes;
 use self::startup::Startup;
 use super::Node;
 use super::built_in::RemoteSpawn;
-use crate::interface::{Action, Command, Event, HeldSenders, Notification, Outbox, Signal};
+use crate::interface::{Action, Command, Event, HeldSenders, Notification, Outbox};
 use crate::node::stop::Stop;
 use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::host::HostStatus;
@@ -299,7 +299,7 @@ impl ProcessHost {
         let has_drained = matches!(event, Event::Drained { .. });
         let name = self.mailboxes.directory.changed_by(&event);
         self.report_startup(node, now, out);
-        self.pass_metadata(node, &event);
+        self.pass_trace(node, &event);
         if self.status.is_stopping() {
             node.handle(now, Event::ProcessesStopping, out);
             self.track_queued_requests();
@@ -315,7 +315,6 @@ impl ProcessHost {
             }
             event => node.handle_with(now, event, &self.mailboxes.receivers(&self.options), out),
         }
-        self.collect_fingerprints(node);
         self.notify_ended_requests(node);
         self.counters.casts_lost += node.take_lost_casts();
         if let Some(name) = name {
@@ -480,10 +479,7 @@ impl ProcessHost {
     pub fn receive(&mut self, process: Serial) -> Option<Input> {
         loop {
             let entry = self.processes.get_mut(&process).filter(|entry| entry.is_attached())?;
-            let mut input = self.mailboxes.take(Key::Process(process))?.into();
-            if let Input::Signal(Signal::Answer { number, result }) = &mut input {
-                entry.runner.callers.fingerprints.on_answer(*number, result);
-            }
+            let input = self.mailboxes.take(Key::Process(process))?.into();
             entry.runner.output_mut().on_step(Some(&input));
             if self.admits(process, &input) {
                 return Some(input);

@@ -8,19 +8,22 @@ use alloc::string::String;
 use core::any::type_name;
 
 use super::Term;
-use crate::types::Failure;
+use crate::types::{Failure, NotRead};
 
 /// The prefix of the reason in a rejection. It is part of the wire format.
 const PREFIX: &str = "partisan: incompatible call: ";
 
 /// Returns why `call` does not decode as `T`, and a failure with that reason for typed callers.
 #[cold]
-pub(super) fn explain<T: Term>(call: &[u8]) -> (String, Option<Failure>) {
+pub(super) fn explain<T: Term>(call: &[u8], error: &postcard::Error) -> (String, Option<Failure>) {
     #[cfg(feature = "cbor")]
     if let Some(explanation) = crate::types::Explanation::of_payload::<T>(call) {
         let reason = super::report::cut(&explanation.reason);
         let refusal = crate::types::ReasonBytes::new(format!("{PREFIX}{reason}").as_bytes());
         return (reason, refusal.filter(|_| explanation.is_of_interface).map(Failure::Thrown));
+    }
+    if NotRead(error).is_mismatch() {
+        return (format!("{}", NotRead(error)), None);
     }
     (
         format!(

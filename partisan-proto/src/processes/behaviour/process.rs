@@ -38,7 +38,7 @@ use crate::processes::mailbox::Revoked;
 use crate::processes::overview::Overview;
 use crate::processes::process::stopping::{Workload, is_immediate_stop, is_queued_stop};
 use crate::processes::{Actor, ActorContext, Input};
-use crate::types::{ExitReason, Failure, Instant, NotRead, ProcessId, ReplyTo, Serial, Target};
+use crate::types::{ExitReason, Failure, Instant, ProcessId, ReplyTo, Serial, Target};
 
 /// How many messages and requests a behavior buffers in addition to its mailbox, unless
 /// [`Behaviour::max_held`] sets another limit.
@@ -412,10 +412,7 @@ impl<E: Engine> Behaviour<E> {
             Err(error) => {
                 // The call did not decode, so it does not count as handled.
                 self.statistics.calls -= 1;
-                let (reason, refusal) = match NotRead(&error) {
-                    cause if cause.is_mismatch() => (alloc::format!("{cause}"), None),
-                    _ => incompatible::explain::<CallOf<E>>(call),
-                };
+                let (reason, refusal) = incompatible::explain::<CallOf<E>>(call, &error);
                 let server = type_name::<E::Protocol>();
                 cx.report(Report::IncompatibleCall { server, reason });
                 self.refuse(cx, reply_to, refusal);

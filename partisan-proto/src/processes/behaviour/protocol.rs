@@ -12,10 +12,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::{Report, SystemRequest, envelope};
 use crate::interface::{Lane, Server, Signal};
 use crate::processes::ActorContext;
-use crate::processes::call::Fingerprints;
 use crate::types::{
-    CallError, Duration, Encoded, Failure, NodeId, NotRead, NotWritten, ProcessId, ProcessName,
-    Reference, ReplyTo, Target,
+    CallError, Duration, Failure, NodeId, NotRead, NotWritten, ProcessId, ProcessName, Reference,
+    ReplyTo, Target, TypeOwner,
 };
 
 /// A serializable value that calls, casts and replies can carry, like a term in Erlang.
@@ -36,6 +35,17 @@ pub trait Protocol: 'static {
     type Reply: Term;
     /// The one-way messages.
     type Cast: Term;
+
+    /// Whether this is a protocol of the library, whose messages have no trailer.
+    #[doc(hidden)]
+    const __IS_OF_LIBRARY: bool = false;
+
+    /// Encodes a call. A protocol whose calls enclose those of another one keeps their trailer inside.
+    #[doc(hidden)]
+    #[inline]
+    fn __write_call(call: &Self::Call) -> Result<Bytes, postcard::Error> {
+        envelope::call(call, TypeOwner::new(Self::__IS_OF_LIBRARY))
+    }
 }
 
 /// A [`Protocol`] defined only by its message types. It lets a client refer to a server without
@@ -195,13 +205,7 @@ impl<P: Protocol> ServerRef<P> {
         call: &P::Call,
         timeout: Option<Duration>,
     ) -> Result<Pending<P::Reply>, postcard::Error> {
-        let call = Self::encode_call(call)?;
-        if !cx.checks_types() {
-            return Ok(self.send_request(cx, call.bytes, timeout));
-        }
-        let number = cx.call_encoded(self.target.clone().into(), call, timeout, self.routed_lane());
-        cx.expect_reply::<P::Reply>(number);
-        Ok(Pending::new(number))
+        Ok(self.send_request(cx, Self::write_call(call)?, timeout))
     }
 
     /// Sends a cast from an actor. If the server does not exist, the cast is lost.
@@ -254,17 +258,7 @@ impl<P: Protocol> ServerRef<P> {
     /// # Errors
     /// If it does not serialize.
     pub fn write_call(call: &P::Call) -> Result<Bytes, postcard::Error> {
-        envelope::call(call)
-    }
-
-    /// Like [`ServerRef::write_call`], with the call's fingerprint. For drivers.
-    ///
-    /// # Errors
-    /// If it does not serialize.
-    #[doc(hidden)]
-    #[inline]
-    pub fn encode_call(call: &P::Call) -> Result<Encoded, postcard::Error> {
-        envelope::encoded_call(call)
+        P::__write_call(call)
     }
 
     /// Encodes a cast: the payload of a message.
@@ -284,7 +278,7 @@ impl<P: Protocol> ServerRef<P> {
         cast: &P::Cast,
         store: fn(&[u8]) -> Bytes,
     ) -> Result<Bytes, postcard::Error> {
-        envelope::cast(cast, store)
+        envelope::cast(cast, TypeOwner::new(P::__IS_OF_LIBRARY), store)
     }
 
     /// Decodes a reply.
@@ -317,11 +311,6 @@ impl<R: Term> Pending<R> {
     #[must_use]
     pub fn answer(&self, signal: &Signal) -> Option<Result<R, AnswerError>> {
         match signal {
-            Signal::Answer { number, result: Ok(reply) }
-                if *number == self.number && Fingerprints::is_refused(reply) =>
-            {
-                Some(Err(AnswerError::Decode(crate::types::MISMATCH)))
-            }
             Signal::Answer { number, result } if *number == self.number => Some(match result {
                 Ok(payload) => envelope::read(payload).map_err(AnswerError::Decode),
                 Err(error) => Err(AnswerError::Call(error.clone())),
@@ -361,14 +350,15 @@ impl<R: Term> Caller<R> {
     /// the caller gets [`Failure::NotUnderstood`], and this node [reports](Report::ReplyNotEncoded)
     /// the cause.
     pub fn reply(&self, cx: &mut ActorContext<'_>, reply: &R) {
-        match Encoded::write(reply) {
-            Ok(reply) if cx.checks_types() => cx.reply_encoded(self.reply_to, reply),
-            Ok(reply) => cx.reply(self.reply_to, Ok(reply.bytes)),
-            Err(error) => {
-                report_unencoded_reply(cx, core::any::type_name::<R>(), &error);
-                cx.reply(self.reply_to, Err(Failure::NotUnderstood));
-            }
-        }
+        self.reply_as(TypeOwner::new(cx.is_of_library()), cx, reply);
+    }
+
+    pub(super) fn reply_as(&self, owner: TypeOwner, cx: &mut ActorContext<'_>, reply: &R) {
+        let reply = envelope::reply(reply, owner).map_err(|error| {
+            report_unencoded_reply(cx, core::any::type_name::<R>(), &error);
+            Failure::NotUnderstood
+        });
+        cx.reply(self.reply_to, reply);
     }
 
     /// Encodes a reply.
@@ -376,7 +366,7 @@ impl<R: Term> Caller<R> {
     /// # Errors
     /// If it does not serialize.
     pub fn write(reply: &R) -> Result<Bytes, postcard::Error> {
-        envelope::write(reply)
+        envelope::reply(reply, TypeOwner::Application)
     }
 }
 

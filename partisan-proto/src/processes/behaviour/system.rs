@@ -84,7 +84,7 @@ pub struct Statistics {
     pub not_understood: u64,
     /// Messages and requests that are currently buffered, for example during a suspension.
     pub held: u64,
-    /// Messages dropped because that buffer was full. Only a node of release 0.1.12 drops any.
+    /// Always zero, because a full buffer makes senders wait. The field is part of the wire format.
     pub dropped: u64,
 }
 

@@ -203,7 +203,8 @@ impl Outgoing {
     #[inline]
     pub(super) fn to_frame(&self, now: impl FnOnce() -> Instant) -> CallFrame<'_> {
         let ReplyTo { birth, request, .. } = self.address;
-        let fingerprint = self.wait.fingerprint.filter(|_| self.wait.sends_fingerprint);
+        let reply =
+            |failure, payload| CallFrame::Reply(ReplyHeader { birth, request, failure }, payload);
 
         match &self.message {
             CallMessage::Request(to, payload) => {
@@ -215,18 +216,10 @@ impl Outgoing {
                     let length = payload.len().saturating_sub(TraceParent::LENGTH);
                     payload.to_mut().truncate(length);
                 }
-                let fingerprint = fingerprint.filter(|_| header.mark_fingerprint());
-                CallFrame::Request(header, fingerprint, payload)
+                CallFrame::Request(header, payload)
             }
-            CallMessage::Reply(Ok(payload)) => {
-                let mut header = ReplyHeader { birth, request, failure: None };
-                fingerprint.inspect(|_| header.mark_fingerprint());
-                CallFrame::Reply(header, fingerprint, Cow::Borrowed(payload))
-            }
-            CallMessage::Reply(Err(failure)) => {
-                let failure = Some(failure.clone());
-                CallFrame::Reply(ReplyHeader { birth, request, failure }, None, Cow::default())
-            }
+            CallMessage::Reply(Ok(payload)) => reply(None, Cow::Borrowed(payload)),
+            CallMessage::Reply(Err(failure)) => reply(Some(failure.clone()), Cow::default()),
             CallMessage::Abandon => {
                 CallFrame::Other(Frame::Signal(Box::new(ProcessMessage::Abandon {
                     birth,

@@ -12,35 +12,26 @@ use core::panic::RefUnwindSafe;
 
 use super::ServerKind;
 use super::counters::AtomicCounters;
-use super::fingerprints::Fingerprints;
 use super::queue::{ServerQueue, Serving, Take, Turn};
 use super::trace::Handlers;
 use super::wait::Wait;
 use crate::interface::declaration::is_service;
 use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::{Duration, Fingerprint, Instant, ProcessName, ReplyTo, Serial, TraceParent};
-
-/// What travels beside the payload of a request. For drivers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct RequestMetadata {
-    pub trace: Option<TraceParent>,
-    pub fingerprint: Option<Fingerprint>,
-}
+use crate::types::{Duration, Instant, ProcessName, ReplyTo, Serial, TraceParent};
 
 /// An actor's access to the call tables of a multi-threaded driver; for drivers. See
 /// [`Runner::share_callers`](crate::processes::host::Runner::share_callers).
 #[doc(hidden)]
 pub trait SharedCallers: Send + Sync + RefUnwindSafe {
     /// Calls [`CallTable::take_request`](super::CallTable::take_request) and
-    /// `CallTable::take_metadata` under one lock, on the table that holds
+    /// [`CallTable::trace_of`](super::CallTable::trace_of) under one lock, on the table that holds
     /// this request.
     fn take_request(
         &self,
         request: &ReplyTo,
         server: Serial,
         serving: Serving,
-    ) -> (Turn, RequestMetadata);
+    ) -> (Turn, Option<TraceParent>);
 
     /// Calls [`CallTable::trace_of`](super::CallTable::trace_of) on the table of this request.
     fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent>;
@@ -60,7 +51,6 @@ pub(crate) struct Callers {
     /// The node is shutting down, and the actor exits as soon as its running handler has finished.
     pub(crate) is_finishing: bool,
     pub(crate) handlers: Handlers,
-    pub(crate) fingerprints: Fingerprints,
     source: Source,
 }
 
@@ -107,7 +97,6 @@ impl Callers {
             dequeues_all: false,
             is_finishing: false,
             handlers,
-            fingerprints: Fingerprints::default(),
             source: Source::Unknown,
         }
     }
@@ -173,7 +162,7 @@ impl Callers {
     }
 
     /// Decides what the process `me` does with a request that it has dequeued. Also returns the
-    /// metadata of the request.
+    /// trace context of the request.
     #[inline]
     pub(crate) fn take(
         &mut self,
@@ -181,22 +170,18 @@ impl Callers {
         me: Serial,
         request: &ReplyTo,
         take: Take,
-    ) -> (Turn, RequestMetadata) {
+    ) -> (Turn, Option<TraceParent>) {
         let serving = Serving { take, ..self.serving };
         match &mut self.source {
-            Source::Unknown => (Turn::Begin(None), RequestMetadata::default()),
+            Source::Unknown => (Turn::Begin(None), None),
             Source::Shared(callers) => callers.take_request(request, me, serving),
-            Source::Copied(copied) if copied.refused.contains(request) => {
-                (Turn::Skip, RequestMetadata::default())
-            }
+            Source::Copied(copied) if copied.refused.contains(request) => (Turn::Skip, None),
             Source::Copied(copied) => {
                 let Copied { waits, queue, taken, atomic_counters, .. } = &mut **copied;
                 taken.iter_mut().for_each(|taken| taken.push(*request));
-                let (mut wait, trace) =
+                let (wait, trace) =
                     waits.get_mut(request).map(|(wait, trace)| (wait, *trace)).unzip();
-                let fingerprint = wait.as_mut().and_then(|wait| wait.fingerprint.take());
-                let metadata = RequestMetadata { trace: trace.flatten(), fingerprint };
-                (queue.take((request, wait), serving, atomic_counters, || now), metadata)
+                (queue.take((request, wait), serving, atomic_counters, || now), trace.flatten())
             }
         }
     }

@@ -8,8 +8,8 @@
 use super::backlog::{CallMessage, FRAME_OVERHEAD, Outgoing};
 use super::wait::Limit;
 use super::{CallDriver, CallTable, Calls};
+use crate::interface::marked::STREAM_OPENING;
 use crate::interface::{Call, Server};
-use crate::processes::envelope::STREAM_OPENING;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Serial, Target};
 use crate::wire::{Destination, Frame, ProcessMessage, ServerAt, TargetAt};

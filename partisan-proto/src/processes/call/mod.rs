@@ -113,12 +113,12 @@ mod chunks;
 mod class;
 mod counters;
 mod ended;
-pub(crate) mod fingerprints;
 pub(crate) mod followers;
 pub(crate) mod functions;
 mod go_away;
 mod missed;
 mod open;
+pub(crate) mod oversize;
 mod pacer;
 mod parked;
 pub(crate) mod queue;
@@ -136,9 +136,10 @@ mod wait;
 use alloc::vec::Vec;
 use core::ops::DerefMut;
 
-pub(crate) use self::callers::{Callers, RequestMetadata, SharedCallers};
+use bytes::Bytes;
+
+pub(crate) use self::callers::{Callers, SharedCallers};
 pub(crate) use self::ended::{ask_which_ended, read_ended};
-pub(crate) use self::fingerprints::{Fingerprints, SharedAnswers};
 pub(crate) use self::queue::{Serving, Take, Turn};
 pub(crate) use self::rules::Calls;
 pub(crate) use self::table::CallTable;
@@ -146,8 +147,8 @@ pub(crate) use self::trace::HandlerObserver;
 pub use crate::interface::call_counters::{CallCounters, ServerKind};
 use crate::interface::{Lane, Request};
 use crate::types::{
-    CallError, ChannelId, CommandError, ConnectionId, Duration, Encoded, Failure, Fingerprint,
-    Instance, Instant, NodeId, ReplyTo, Serial, TraceParent,
+    CallError, ChannelId, CommandError, ConnectionId, Duration, Failure, Instance, Instant, NodeId,
+    ReplyTo, Serial, TraceParent,
 };
 use crate::wire::{CallFrame, Frame, ServerAt};
 pub(crate) use class::CallClass;
@@ -195,12 +196,7 @@ pub trait CallDriver {
     fn serve(&mut self, request: Request) -> Result<(), Failure>;
 
     /// Gives a caller the outcome of its call.
-    fn complete(
-        &mut self,
-        caller: Self::Caller,
-        call: ReplyTo,
-        outcome: Result<Encoded, CallError>,
-    );
+    fn complete(&mut self, caller: Self::Caller, call: ReplyTo, outcome: Result<Bytes, CallError>);
 
     /// Called when a peer has refused a cast whose caller already has its timeout.
     fn on_late_refusal(&mut self, _peer: NodeId) {}
@@ -226,16 +222,6 @@ pub trait CallDriver {
     /// The trace context of the call that is being made.
     fn trace(&self) -> Option<TraceParent> {
         None
-    }
-
-    /// The fingerprint of the request or the reply that is being sent.
-    fn fingerprint(&self) -> Option<Fingerprint> {
-        None
-    }
-
-    /// See `Routes::takes_fingerprint`.
-    fn takes_fingerprint(&self, _peer: NodeId, _bytes: usize) -> bool {
-        false
     }
 
     /// See [`Routes::awaits_session`](crate::interface::Routes::awaits_session).

@@ -121,6 +121,7 @@ impl<D: CallDriver> Calls<D> {
         };
 
         self.fit_trace(peer, lane, &mut outgoing);
+        self.fit_trailer(peer, lane, &mut outgoing);
         let address = outgoing.address;
         let is_request = matches!(outgoing.message, CallMessage::Request(..));
         // A reply's size is checked when it is sent, so that its caller can get `AnswerTooLarge`.

@@ -18,8 +18,8 @@ use super::{CallDriver, CallRoute, Deadline, callers, ended};
 use crate::interface::{Call, Lane, Request, Servant};
 use crate::processes::envelope::{RequestKind, request_kind};
 use crate::types::{
-    CallError, CommandError, ConnectionId, Encoded, ExitReason, Failure, Incarnation, Instance,
-    NodeId, ProcessId, ReplyTo, RequestId, Serial,
+    CallError, CommandError, ConnectionId, ExitReason, Failure, Incarnation, Instance, NodeId,
+    ProcessId, ReplyTo, RequestId, Serial,
 };
 use crate::wire::{Frame, ReplyHeader, RequestHeader, ServerAt};
 
@@ -68,7 +68,6 @@ impl<D: CallDriver> Calls<D> {
 
     /// Handles a request from a peer. A request with the ID of an open one is ignored.
     pub fn on_request(&mut self, route: CallRoute, mut header: RequestHeader, mut payload: Bytes) {
-        let fingerprint = header.take_fingerprint(&mut payload);
         let trace = header.take_trace(&mut payload);
         let limit = header.take_timeout().map_or(Limit::Unknown, Limit::from);
         let RequestHeader { birth, request, to } = header;
@@ -80,7 +79,6 @@ impl<D: CallDriver> Calls<D> {
         let is_for_library = is_of_library(&to);
         let mut wait =
             Wait::new(Some(self.0.now()), if is_built_in(&to) { Limit::Exempt } else { limit });
-        wait.fingerprint = fingerprint;
         let purpose = Purpose::of(&to, &payload);
         let may_be_chunk = matches!(to, ServerAt::Process(_));
         let servant = self.find(to);
@@ -131,9 +129,8 @@ impl<D: CallDriver> Calls<D> {
         reply_to: ReplyTo,
         result: Result<Bytes, Failure>,
     ) {
-        let fingerprint = self.0.fingerprint();
         if reply_to.node == self.0.instance().node {
-            return self.finish(reply_to, None, result.map(|bytes| Encoded { bytes, fingerprint }));
+            return self.finish(reply_to, None, result);
         }
 
         let now = self.0.now();
@@ -144,7 +141,7 @@ impl<D: CallDriver> Calls<D> {
             None => table.is_abandoned(&reply_to),
         };
         let request_route = served.as_ref().and_then(|call| call.route);
-        let wait = Wait { fingerprint, ..served.map_or(Wait::EXEMPT, |call| call.wait) };
+        let wait = served.map_or(Wait::EXEMPT, |call| call.wait);
         let is_overloaded = request_route.is_some() && is_overload(&result);
         let reply = Outgoing { address: reply_to, message: CallMessage::Reply(result), wait };
         if is_caller_gone {
@@ -190,12 +187,11 @@ impl<D: CallDriver> Calls<D> {
     }
 
     /// Handles a reply from a peer.
-    pub fn on_reply(&mut self, route: CallRoute, mut header: ReplyHeader, mut payload: Bytes) {
+    pub fn on_reply(&mut self, route: CallRoute, header: ReplyHeader, payload: Bytes) {
         let me = self.0.instance().node;
         if header == ReplyHeader::GO_AWAY {
             return self.0.remote_table().ledger.on_go_away(me, route, &payload);
         }
-        let fingerprint = header.take_fingerprint(&mut payload);
         let ReplyHeader { birth, request, failure } = header;
         if (birth, request.owner) == (Incarnation::NONE, PROBE_OWNER) {
             return self.on_probe_reply(route, request.number);
@@ -203,11 +199,7 @@ impl<D: CallDriver> Calls<D> {
 
         let address = ReplyTo { node: me, birth, request };
         self.0.remote_table().ledger.on_received(route, address, failure.as_ref());
-        self.finish(
-            address,
-            Some(route),
-            failure.map_or(Ok(Encoded { bytes: payload, fingerprint }), Err),
-        );
+        self.finish(address, Some(route), failure.map_or(Ok(payload), Err));
     }
 
     /// Cancels a call. The caller gets no outcome.
@@ -393,7 +385,7 @@ impl<D: CallDriver> Calls<D> {
                 // The node itself replies to this built-in function.
                 Some(Servant::Function(name)) if name.as_str() == ended::FUNCTION => {
                     let reply = ended::respond(&payload, |request| self.0.is_open(request));
-                    self.0.complete(caller, address, Ok(reply.into()));
+                    self.0.complete(caller, address, Ok(reply));
                 }
                 Some(servant) => {
                     self.make_local((request, servant, payload), (deadline, wait), caller)
@@ -404,7 +396,6 @@ impl<D: CallDriver> Calls<D> {
 
         let mut wait = Wait { chunk_sender, can_spread, ..Wait::new(Some(now), limit) };
         let is_for_library = is_of_library(&to);
-        wait.fingerprint = self.0.fingerprint().filter(|_| !is_for_library);
         let purpose = Purpose::of(&to, &payload);
         wait.is_of_library = purpose != Purpose::Other
             && purpose.is_of_library(&self.0.table(), Some(request.owner));
@@ -413,8 +404,10 @@ impl<D: CallDriver> Calls<D> {
             wait.is_of_library || is_of_stream(request.owner, may_be_chunk, limit, &payload);
         let mut outgoing = Outgoing { address, message: CallMessage::Request(to, payload), wait };
         self.add_trace(node, lane, &mut outgoing);
+        self.fit_trailer(node, lane, &mut outgoing);
 
-        let bytes = outgoing.to_frame(|| now).payload_frame_len();
+        let frame = outgoing.to_frame(|| now);
+        let bytes = frame.payload_frame_len();
         let route = match self.route_or_wait(node, lane, bytes, &outgoing) {
             Ok(route) => route,
             Err(error) => return self.reject(address, caller, CallError::NotSent(error)),
@@ -436,8 +429,7 @@ impl<D: CallDriver> Calls<D> {
             return self.defer(route, outgoing);
         }
 
-        self.add_fingerprint(route, &mut outgoing);
-        match self.0.send_borrowed(route, outgoing.to_frame(|| now)) {
+        match self.0.send_borrowed(route, frame) {
             Ok(()) => self.on_request_sent(route, address),
             Err(error) if is_temporary(&error) => self.defer(route, outgoing),
             Err(CommandError::NoSuchConnection(_)) => self.fail_unsent(route, &outgoing),
@@ -453,7 +445,6 @@ impl<D: CallDriver> Calls<D> {
         (deadline, mut wait): (Option<Deadline>, Wait),
         caller: D::Caller,
     ) {
-        wait.fingerprint = self.0.fingerprint();
         wait.may_be_system = may_be_system(&payload);
         let may_be_chunk = true;
         wait.keeps_error = is_of_stream(request.owner, may_be_chunk, wait.limit, &payload);
@@ -591,7 +582,7 @@ impl<D: CallDriver> Calls<D> {
         &mut self,
         mut address: ReplyTo,
         reply_route: Option<CallRoute>,
-        result: Result<Encoded, Failure>,
+        result: Result<Bytes, Failure>,
     ) {
         let mut table = self.0.table();
         let Some(call) = table.end_by_reply(&mut address) else {
@@ -623,7 +614,7 @@ impl<D: CallDriver> Calls<D> {
         address: ReplyTo,
         Ended { caller, route, .. }: Ended<D::Caller>,
         reply_route: Option<CallRoute>,
-        outcome: Result<Encoded, CallError>,
+        outcome: Result<Bytes, CallError>,
     ) {
         if let Some(route) = route.filter(|route| Some(*route) != reply_route) {
             self.withdraw(route, address);
@@ -645,8 +636,7 @@ impl<D: CallDriver> Calls<D> {
         self.send_unblocked(route, outgoing);
     }
 
-    fn send_unblocked(&mut self, route: CallRoute, mut outgoing: Outgoing) {
-        self.add_fingerprint(route, &mut outgoing);
+    fn send_unblocked(&mut self, route: CallRoute, outgoing: Outgoing) {
         if !self.try_send(route, &outgoing) {
             self.defer(route, outgoing);
         }
@@ -660,12 +650,11 @@ impl<D: CallDriver> Calls<D> {
         let frame = outgoing.to_frame(|| self.0.now());
         let mut sent = self.0.send_borrowed(route, frame);
 
-        // If a reply is too large, the caller gets a failure instead.
         let is_reply = matches!(message, CallMessage::Reply(_));
-        if is_reply && matches!(sent, Err(CommandError::PayloadTooLarge { .. })) {
-            let failure =
-                Outgoing::exempt(address, CallMessage::Reply(Err(Failure::AnswerTooLarge)));
-            sent = self.0.send_borrowed(route, failure.to_frame(|| self.0.now()));
+        if let (CallMessage::Reply(reply), Err(CommandError::PayloadTooLarge { .. })) =
+            (message, &sent)
+        {
+            sent = self.send_oversize_reply(route, address, reply);
         }
 
         match sent {
@@ -697,8 +686,7 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    fn defer(&mut self, route: CallRoute, mut outgoing: Outgoing) {
-        self.add_fingerprint(route, &mut outgoing);
+    fn defer(&mut self, route: CallRoute, outgoing: Outgoing) {
         let now = self.0.now();
         if self.0.table().defer(now, route, outgoing) {
             self.0.on_blocked(route);
@@ -728,7 +716,7 @@ const fn process_of(servant: &Servant) -> Option<Serial> {
     }
 }
 
-const fn is_overload<T>(result: &Result<T, Failure>) -> bool {
+const fn is_overload(result: &Result<Bytes, Failure>) -> bool {
     matches!(result, Err(Failure::Overloaded))
 }
 

@@ -13,14 +13,16 @@
 use core::mem;
 use core::num::NonZeroU64;
 
+use bytes::Bytes;
+
 use super::open::OpenCall;
 use super::rules::may_be_system;
 use super::wait::{Stage, Wait};
-use super::{CallTable, Deadline, RequestMetadata, Serving, Take, Turn};
-use crate::types::{Duration, Failure, Fingerprint, Instance, ReplyTo, RequestId, Serial};
+use super::{CallTable, Deadline, Serving, Take, Turn};
+use crate::types::{Duration, Failure, Instance, ReplyTo, RequestId, Serial, TraceParent};
 
 /// Holds at most one call from a task to a process of the same node. `C` is the driver's handle of
-/// the caller. With a handle of one word, a slot and its lock fit into two cache lines.
+/// the caller. With a handle of one word, a slot and its lock fit into a cache line.
 ///
 /// A driver may call [`CallSlot::open`] and [`CallSlot::take_request`] only while the table that
 /// would adopt the call [allows it](CallTable::allows_slots).
@@ -38,7 +40,6 @@ struct SlottedCall<C> {
     server: Serial,
     caller: C,
     timeout_nanos: Option<NonZeroU64>,
-    fingerprint: Option<Fingerprint>,
     may_be_system: bool,
     is_taken: bool,
     is_seen: bool,
@@ -63,7 +64,7 @@ impl<C> CallSlot<C> {
         server: Serial,
         payload: &[u8],
         deadline: Option<Deadline>,
-        RequestMetadata { trace, fingerprint }: RequestMetadata,
+        trace: Option<TraceParent>,
         caller: C,
     ) -> Result<(), C> {
         let timeout_nanos = match deadline {
@@ -85,7 +86,6 @@ impl<C> CallSlot<C> {
             server,
             caller,
             timeout_nanos,
-            fingerprint,
             may_be_system,
             is_taken: false,
             is_seen: false,
@@ -116,15 +116,6 @@ impl<C> CallSlot<C> {
         Some(Turn::Begin(call.timeout()))
     }
 
-    /// Like [`CallTable::take_metadata`], for the call in this slot.
-    #[inline]
-    pub fn take_metadata(&mut self) -> RequestMetadata {
-        RequestMetadata {
-            trace: None,
-            fingerprint: self.call.as_mut().and_then(|it| it.fingerprint.take()),
-        }
-    }
-
     /// Like [`CallTable::time_left`]. The outer `None` means that the slot does not hold the call.
     #[inline]
     #[must_use]
@@ -135,7 +126,7 @@ impl<C> CallSlot<C> {
     /// Completes a call with this reply, and returns its caller. `None` if the reply must go to the
     /// table, which counts failures and late replies.
     #[inline]
-    pub fn on_reply<T>(&mut self, request: RequestId, result: &Result<T, Failure>) -> Option<C> {
+    pub fn on_reply(&mut self, request: RequestId, result: &Result<Bytes, Failure>) -> Option<C> {
         self.call.take_if(|call| call.request == request && result.is_ok()).map(|call| call.caller)
     }
 }
@@ -170,7 +161,6 @@ impl<C> CallTable<C> {
         let wait = Wait {
             stage: if call.is_taken { Stage::Taken(Duration::ZERO) } else { Stage::Queued },
             may_be_system: call.may_be_system,
-            fingerprint: call.fingerprint,
             keeps_error: call.is_seen,
             ..Wait::new(None, timeout.into())
         };
@@ -190,7 +180,7 @@ mod tests {
 
     use super::*;
     use crate::config::CallConfig;
-    use crate::types::{Incarnation, Instant, NodeId, TraceParent};
+    use crate::types::{Incarnation, Instant, NodeId};
 
     const ME: Instance = Instance { node: NodeId::from_u64(1), incarnation: Incarnation(1) };
     const SERVER: Serial = Serial(7);
@@ -198,7 +188,7 @@ mod tests {
     const ADDRESS: ReplyTo = ReplyTo { node: ME.node, birth: ME.incarnation, request: REQUEST };
     const OTHER: RequestId = RequestId { number: 4, ..REQUEST };
     const CALLER: u8 = 9;
-    const UNTRACED: RequestMetadata = RequestMetadata { trace: None, fingerprint: None };
+    const UNTRACED: Option<TraceParent> = None;
 
     fn slot(timeout: Option<Duration>) -> CallSlot<u8> {
         let mut slot = CallSlot::default();
@@ -228,14 +218,7 @@ mod tests {
 
         let trace = TraceParent::new([1; 16], [2; 8], 1);
         assert_eq!(
-            CallSlot::default().open(
-                REQUEST,
-                SERVER,
-                b"",
-                None,
-                RequestMetadata { trace, ..UNTRACED },
-                CALLER
-            ),
+            CallSlot::default().open(REQUEST, SERVER, b"", None, trace, CALLER),
             Err(CALLER)
         );
     }
@@ -244,10 +227,10 @@ mod tests {
     fn only_a_successful_reply_to_its_call_empties_a_slot_and_the_call_is_counted_once() {
         let mut slot = slot(None);
         assert_eq!(slot.take_request(OTHER, Serving::default()), None);
-        assert_eq!(slot.on_reply(OTHER, &Ok(())), None);
-        assert_eq!(slot.on_reply::<()>(REQUEST, &Err(Failure::Overloaded)), None);
-        assert_eq!(slot.on_reply(REQUEST, &Ok(())), Some(CALLER));
-        assert_eq!(slot.on_reply(REQUEST, &Ok(())), None);
+        assert_eq!(slot.on_reply(OTHER, &Ok(Bytes::new())), None);
+        assert_eq!(slot.on_reply(REQUEST, &Err(Failure::Overloaded)), None);
+        assert_eq!(slot.on_reply(REQUEST, &Ok(Bytes::new())), Some(CALLER));
+        assert_eq!(slot.on_reply(REQUEST, &Ok(Bytes::new())), None);
 
         // The second adoption must not count the call again.
         let mut table = CallTable::<u8>::with_expiry(CallConfig::default());

@@ -13,7 +13,7 @@ use super::open::{OpenCall, OpenCalls};
 use super::parked::Parked;
 use super::queue::{ServerQueue, Serving, Turn};
 use super::wait::{Stage, Wait};
-use super::{CallCounters, CallRoute, Deadline, RequestMetadata};
+use super::{CallCounters, CallRoute, Deadline};
 use crate::config::CallConfig;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::planted::Bug;
@@ -163,15 +163,6 @@ impl<C> CallTable<C> {
     #[must_use]
     pub fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent> {
         if self.traces.is_empty() { None } else { self.traces.get(request).copied() }
-    }
-
-    /// What has come beside the payload of a request that this node has received and not yet replied to.
-    /// Only its first reader gets the fingerprint, because that may pass on another payload.
-    #[doc(hidden)]
-    #[inline]
-    pub fn take_metadata(&mut self, request: &ReplyTo) -> RequestMetadata {
-        let fingerprint = self.open.get_mut(request).and_then(|call| call.wait.fingerprint.take());
-        RequestMetadata { trace: self.trace_of(request), fingerprint }
     }
 
     /// Returns the number of open calls that this node has made, and the number that it serves.
@@ -550,8 +541,7 @@ impl<C> CallTable<C> {
 
         // Load shedding is off, so the message must not expire in the backlog.
         if matches!(self.queues, Queues::Off) {
-            let Wait { is_traced, fingerprint, sends_fingerprint, .. } = outgoing.wait;
-            outgoing.wait = Wait { is_traced, fingerprint, sends_fingerprint, ..Wait::EXEMPT };
+            outgoing.wait = Wait { is_traced: outgoing.wait.is_traced, ..Wait::EXEMPT };
         }
         self.backlog.push(now, route, outgoing);
         true

@@ -1,7 +1,7 @@
 //! The timeout state of a call: how long its caller waits, as far as this node knows.
 
 use super::chunks::ChunkSender;
-use crate::types::{Duration, Fingerprint, Instant};
+use crate::types::{Duration, Instant};
 
 /// If a caller with an unknown timeout withdraws sooner than this, it has canceled its call rather
 /// than timed out.
@@ -22,10 +22,6 @@ pub(crate) struct Wait {
     pub(super) is_of_library: bool,
     /// Whether the payload that this node sends ends in a trace context.
     pub(super) is_traced: bool,
-    /// The fingerprint of the request. In a message for a peer, that of its payload.
-    pub(super) fingerprint: Option<Fingerprint>,
-    /// Whether the peer gets that fingerprint.
-    pub(super) sends_fingerprint: bool,
     /// Whether a shutdown must not report the call as unbegun: it belongs to a stream or to a library
     /// service, which have their own recovery, or a wrapper has seen it.
     pub(super) keeps_error: bool,
@@ -73,8 +69,6 @@ impl Wait {
             may_be_system,
             is_of_library,
             is_traced,
-            fingerprint: None,
-            sends_fingerprint: false,
             keeps_error: false,
             can_spread: false,
             chunk_sender: None,

@@ -15,8 +15,7 @@ use core::task::Context;
 use core::{fmt, mem};
 
 use super::{Catch, HostStatus, Output, ProcessKind, Queued, Workload, caught, urgent_signal};
-use crate::interface::ProcessAct;
-use crate::processes::call::{Callers, HandlerObserver, SharedAnswers, SharedCallers};
+use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
 use crate::processes::mailbox::Load;
 use crate::processes::offer::RunMailboxes;
 use crate::processes::process::schedule::{ExitFlag, Pacing, Schedule};
@@ -24,9 +23,7 @@ use crate::processes::process::time_of_day::TimeOfDay;
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::log::NodeNames;
 use crate::types::rtt::RttEstimator;
-use crate::types::{
-    ExitReason, Failure, Fingerprint, Instant, ProcessId, ProcessName, Serial, TraceParent,
-};
+use crate::types::{ExitReason, Failure, Instant, ProcessId, ProcessName, Serial, TraceParent};
 
 /// A run ends once it has offered this many copies to mailboxes.
 #[doc(hidden)]
@@ -154,17 +151,6 @@ impl<A: Actor + ?Sized> Runner<A> {
     #[inline]
     pub fn take_trace(&mut self, number: u64) -> Option<TraceParent> {
         self.callers.handlers.take_planned(number)
-    }
-
-    /// Takes the fingerprint of a call or a reply of the actor that the driver performs now.
-    #[inline]
-    pub fn take_fingerprint(&mut self, act: &ProcessAct) -> Option<Fingerprint> {
-        self.callers.fingerprints.take_planned(act)
-    }
-
-    /// Tells the actor where to find the fingerprints of the replies that it gets.
-    pub fn share_answers(&mut self, answers: Arc<dyn SharedAnswers>) {
-        self.callers.fingerprints.shared = Some(answers);
     }
 
     /// Gives the actor the time of day. Call this before [`Runner::start`].
@@ -380,10 +366,10 @@ impl<A: Actor + ?Sized> Runner<A> {
 
     /// Lets the actor handle an input.
     #[inline]
-    pub fn handle(&mut self, step: Step<'_>, mut input: Input) {
+    pub fn handle(&mut self, step: Step<'_>, input: Input) {
         self.output.on_step(Some(&input));
         self.run(step, |actor, cx| {
-            if cx.admits(&mut input) {
+            if cx.admits(&input) {
                 actor.handle(cx, input);
             }
         });
@@ -415,9 +401,9 @@ impl<A: Actor + ?Sized> Runner<A> {
             while cx.mark() == 0
                 && (cx.schedule.copies as usize) < MAX_RUN_COPIES
                 && !actor.is_full()
-                && let Some(mut input) = next()
+                && let Some(input) = next()
             {
-                if cx.admits(&mut input) {
+                if cx.admits(&input) {
                     actor.handle(cx, input);
                 }
             }

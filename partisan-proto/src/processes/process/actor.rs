@@ -405,6 +405,8 @@ impl<'a> ActorContext<'a> {
 
     /// Sends a message, best effort (`partisan:send/2`). A message for a member that is about to
     /// connect is queued, in order with casts, calls and signals.
+    ///
+    /// Encode a typed value with [`write_checked`](crate::types::write_checked), here and for calls, replies and timers.
     pub fn send(&mut self, target: &Target, payload: Bytes) {
         self.send_on(target, Lane::default(), payload);
     }
@@ -582,7 +584,6 @@ impl<'a> ActorContext<'a> {
     /// Cancels a call. No reply to it arrives after this.
     #[doc(alias = "cancel")]
     pub fn abandon(&mut self, number: u64) {
-        self.fingerprints().into_iter().for_each(|it| it.forget(number));
         self.act(ProcessAct::Abandon { number });
     }
 

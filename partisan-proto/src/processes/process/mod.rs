@@ -25,7 +25,6 @@ mod subscriptions;
 pub(crate) mod tests;
 pub(super) mod time_of_day;
 mod timers;
-mod typed_calls;
 
 pub use actor::{Actor, ActorContext, Effect, Input, MAX_PANICS};
 pub use failure::FailedSupervisor;

@@ -1,9 +1,8 @@
 //! Deadlines and load shedding for the requests that an actor handles.
 
 use super::{ActorContext, Input};
-use crate::interface::Signal;
-use crate::processes::call::{Callers, RequestMetadata, ServerKind, Take, Turn};
-use crate::types::{Duration, Failure, ReplyTo};
+use crate::processes::call::{Callers, ServerKind, Take, Turn};
+use crate::types::{Duration, Failure, ReplyTo, TraceParent};
 
 impl<'a> ActorContext<'a> {
     /// Returns the time until the caller of the current request times out. A handler can use this
@@ -50,14 +49,16 @@ impl<'a> ActorContext<'a> {
         self.callers.as_ref().is_some_and(|callers| callers.is_finishing)
     }
 
+    /// Whether this actor is a server of the library.
+    pub(crate) fn is_of_library(&self) -> bool {
+        self.callers.as_ref().is_some_and(|callers| callers.handlers.is_of_library())
+    }
+
     /// Whether to pass this input to the actor. `false` for a request that is skipped or shed.
     #[inline]
-    pub(crate) fn admits(&mut self, input: &mut Input) -> bool {
+    pub(crate) fn admits(&mut self, input: &Input) -> bool {
         self.deadline = None;
-        let Some(callers) = &mut self.callers else { return true };
-        if let Input::Signal(Signal::Answer { number, result }) = input {
-            callers.fingerprints.on_answer(*number, result);
-        }
+        let Some(callers) = &self.callers else { return true };
         if callers.is_deferring {
             return match input {
                 Input::Request { reply_to, .. } if !callers.dequeues_all => {
@@ -77,13 +78,12 @@ impl<'a> ActorContext<'a> {
     /// not reply.
     #[inline]
     pub(crate) fn take_request(&mut self, request: ReplyTo, take: Take) -> bool {
-        let (turn, metadata) = self.turn(&request, take);
+        let (turn, trace) = self.turn(&request, take);
         match turn {
             Turn::Begin(left) => {
                 self.deadline = left.map(|left| self.now() + left);
                 if let Some(callers) = self.callers.as_mut().filter(|_| take == Take::First) {
-                    callers.fingerprints.request = metadata.fingerprint;
-                    callers.handlers.begin(callers.serving.kind, metadata.trace);
+                    callers.handlers.begin(callers.serving.kind, trace);
                 }
                 return true;
             }
@@ -122,12 +122,11 @@ impl<'a> ActorContext<'a> {
     }
 
     #[inline]
-    fn turn(&mut self, request: &ReplyTo, take: Take) -> (Turn, RequestMetadata) {
+    fn turn(&mut self, request: &ReplyTo, take: Take) -> (Turn, Option<TraceParent>) {
         let now = self.now();
         let me = self.me().serial;
-        self.callers.as_mut().map_or_else(
-            || (Turn::Begin(None), RequestMetadata::default()),
-            |it| it.take(now, me, request, take),
-        )
+        self.callers
+            .as_mut()
+            .map_or((Turn::Begin(None), None), |it| it.take(now, me, request, take))
     }
 }

@@ -13,8 +13,8 @@ use crate::services::groups::{
 };
 use crate::types::planted::Bug;
 use crate::types::{
-    CallError, ChannelId, CommandError, Duration, Encoded, ExitReason, Failure, Fingerprint,
-    Instant, NodeId, ProcessId, Target, read_whole,
+    CallError, ChannelId, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId,
+    Target, read_whole,
 };
 
 /// The state of a call that an [`AnyMember`](super::AnyMember) has begun; for drivers.
@@ -25,7 +25,7 @@ use crate::types::{
 #[derive(Debug)]
 pub struct AnyCall {
     choice: Choice,
-    payload: Encoded,
+    payload: Bytes,
     channel: ChannelId,
     step: Step,
     /// The last time that the driver has told.
@@ -49,7 +49,7 @@ enum Step {
 }
 
 impl AnyCall {
-    pub(super) fn new(group: &Group, policy: Policy, payload: Encoded, timeout: Duration) -> Self {
+    pub(super) fn new(group: &Group, policy: Policy, payload: Bytes, timeout: Duration) -> Self {
         Self {
             choice: Choice { group: group.name().clone(), policy, tried: Vec::new(), overloads: 0 },
             payload,
@@ -101,18 +101,11 @@ impl AnyCall {
                     .expect("names and identifiers serialize");
                 Ok((GroupServer::on(me).target().clone(), payload, self.time_left))
             }
-            Step::Call(member) => Ok((member.into(), self.payload.bytes.clone(), self.time_left)),
+            Step::Call(member) => Ok((member.into(), self.payload.clone(), self.time_left)),
             Step::Fail => Err(self.last_error.clone().unwrap_or_else(|| {
                 CallError::NotSent(CommandError::NoMember(self.choice.group.clone()))
             })),
         }
-    }
-
-    /// The fingerprint of the call that [`AnyCall::write`] returns.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn fingerprint(&self) -> Option<Fingerprint> {
-        self.payload.fingerprint.filter(|_| matches!(self.step, Step::Call(_)))
     }
 
     /// The lane of the call that [`AnyCall::write`] returns.
@@ -208,8 +201,7 @@ mod tests {
     }
 
     fn begin_with(policy: Policy) -> AnyCall {
-        let mut call =
-            AnyCall::new(&Group::new("a").unwrap(), policy, Encoded::default(), 3 * SECOND);
+        let mut call = AnyCall::new(&Group::new("a").unwrap(), policy, Bytes::new(), 3 * SECOND);
         call.set_time(Instant::ZERO);
         call
     }

@@ -153,7 +153,7 @@ impl<P: Protocol> AnyMember<P> {
         call: &P::Call,
         timeout: Option<Duration>,
     ) -> Result<AnyCall, postcard::Error> {
-        let payload = ServerRef::<P>::encode_call(call)?;
+        let payload = ServerRef::<P>::write_call(call)?;
         Ok(AnyCall::new(&self.group, self.policy, payload, timeout.unwrap_or(self.timeout)))
     }
 
@@ -171,7 +171,7 @@ impl<P: Protocol> AnyMember<P> {
     /// Decodes a member's reply. `None` for the reply of a service.
     pub(super) fn read(reply: Reply) -> Option<Result<P::Reply, ServiceError>> {
         let Reply::Any(reply) = reply else { return None };
-        Some(reply.read().map_err(ServiceError::Decode))
+        Some(ServerRef::<P>::read_reply(&reply).map_err(ServiceError::Decode))
     }
 }
 

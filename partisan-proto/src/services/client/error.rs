@@ -5,7 +5,7 @@ use alloc::string::String;
 use crate::services::groups::{MAX_VALUE_BYTES, ValueError};
 use crate::services::keyed::KeyedError;
 use crate::services::topics::TopicRefusal;
-use crate::types::{CallError, CommandError, NameError, NodeId, NotWritten, ProcessId};
+use crate::types::{CallError, CommandError, NameError, NodeId, NotRead, NotWritten, ProcessId};
 
 /// Why a [`Request`](super::Request) failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,7 +25,7 @@ pub enum ServiceError {
     #[error("the message is not written: {}", NotWritten(.0))]
     Encode(postcard::Error),
     /// A reply, a message or a member's value does not decode as the expected type.
-    #[error("the value is of another type: {}", crate::types::NotRead(.0))]
+    #[error("the value is of another type: {}", NotRead(.0))]
     Decode(postcard::Error),
     /// The process runs on another node.
     #[error("{0:?} runs on another node; make this request there")]

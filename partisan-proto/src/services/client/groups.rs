@@ -224,5 +224,5 @@ fn processes(_: &Call, reply: Reply) -> Option<Result<Vec<ProcessId>, ServiceErr
 }
 
 fn decode<V: DeserializeOwned>(value: &Value) -> Result<V, ServiceError> {
-    value.decode().map_err(ServiceError::Decode)
+    value.decode().map_err(|error| ServiceError::Decode(error.into()))
 }

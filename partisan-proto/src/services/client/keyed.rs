@@ -4,13 +4,13 @@ use alloc::string::ToString;
 use core::fmt;
 use core::marker::PhantomData;
 
+use bytes::Bytes;
+
 use super::Request;
 use super::request::{Call, Read, Reply, TIMEOUT};
-use crate::processes::behaviour::{Messages, Protocol};
-use crate::services::keyed::{
-    KeyedError, KeyedProtocol, ROUTER_MARGIN, nested_request, read_outcome,
-};
-use crate::types::{Duration, Encoded, Fingerprint, NotRead, ProcessId};
+use crate::processes::behaviour::{Messages, Protocol, ServerRef};
+use crate::services::keyed::{KeyedError, KeyedProtocol, ROUTER_MARGIN, nested_request};
+use crate::types::{Duration, NotRead, ProcessId};
 
 /// The [keyed servers](crate::processes::keyed) of one kind, which have the protocol `P`: see
 /// [`Endpoint::start_keyed`](crate::Endpoint::start_keyed).
@@ -55,28 +55,25 @@ impl<P: Protocol> Keyed<P> {
     /// Like [`Keyed::call`], with another timeout. A timeout longer than the lease lets the call
     /// wait for a failover.
     pub fn call_with(&self, key: &str, call: &P::Call, timeout: Duration) -> Request<P::Reply> {
-        self.request(KeyedProtocol::<P>::encode_call(key, timeout, call), timeout)
+        self.request(KeyedProtocol::<P>::write_call(key, timeout, call), timeout)
     }
 
     /// Like [`Keyed::call_with`], from the handler of a keyed server; for drivers. See
     /// [`nested_request`].
     #[doc(hidden)]
     pub fn call_nested(&self, key: &str, call: &P::Call, timeout: Duration) -> Request<P::Reply> {
-        let call = KeyedProtocol::<P>::encode_call(key, timeout, call);
-        self.request(
-            call.map(|call| Encoded { bytes: nested_request(&call.bytes), ..call }),
-            timeout,
-        )
+        let call = KeyedProtocol::<P>::write_call(key, timeout, call);
+        self.request(call.map(|call| nested_request(&call)), timeout)
     }
 
-    fn request(&self, call: Result<Encoded, KeyedError>, timeout: Duration) -> Request<P::Reply> {
+    fn request(&self, call: Result<Bytes, KeyedError>, timeout: Duration) -> Request<P::Reply> {
         self.request_as(call, timeout, |_, reply| Some(Self::read(reply)?.map_err(Into::into)))
     }
 
     /// Builds the request for an encoded call, whose reply `read` turns into the outcome.
     pub(super) fn request_as<T>(
         &self,
-        call: Result<Encoded, KeyedError>,
+        call: Result<Bytes, KeyedError>,
         timeout: Duration,
         read: Read<T>,
     ) -> Request<T> {
@@ -88,10 +85,8 @@ impl<P: Protocol> Keyed<P> {
     /// another service.
     pub(super) fn read(reply: Reply) -> Option<Result<P::Reply, KeyedError>> {
         let Reply::Keyed(reply) = reply else { return None };
-        Some(read_outcome(&reply.bytes).and_then(|bytes| {
-            let value = Fingerprint::read(reply.fingerprint, &bytes);
-            value.map_err(|error| KeyedError::Decode(NotRead(&error).to_string()))
-        }))
+        let reply = ServerRef::<KeyedProtocol<P>>::read_reply(&reply);
+        Some(reply.unwrap_or_else(|error| Err(KeyedError::Decode(NotRead(&error).to_string()))))
     }
 }
 

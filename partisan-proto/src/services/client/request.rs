@@ -20,8 +20,8 @@ use crate::services::leases::{HolderCall, LeaseCall, LeaseReply, LeaseServer};
 use crate::services::startup::Service;
 use crate::services::topics::{TopicCall, TopicReply, TopicServer};
 use crate::types::{
-    CallError, ChannelId, Duration, Encoded, Failure, Fingerprint, Instant, NodeId, ProcessId,
-    ProcessName, Target, TraceParent, read_whole,
+    CallError, ChannelId, Duration, Failure, Instant, NodeId, ProcessId, ProcessName, Target,
+    TraceParent, read_whole,
 };
 
 /// The timeout of a request that its server answers at once.
@@ -68,7 +68,7 @@ pub(super) enum Call {
     /// Gets a fencing token for the holder of the named lease.
     Fence(ProcessName, ProcessId),
     /// An encoded call to this router.
-    Keyed(ProcessId, Encoded),
+    Keyed(ProcessId, Bytes),
     Any(Box<AnyCall>),
 }
 
@@ -82,8 +82,8 @@ pub(super) enum Reply {
     Lease(LeaseReply),
     /// The fencing token, or `None` if none could be obtained.
     Fence(Option<u64>),
-    Keyed(Encoded),
-    Any(Encoded),
+    Keyed(Bytes),
+    Any(Bytes),
 }
 
 impl<T> Request<T> {
@@ -123,17 +123,6 @@ impl<T> Request<T> {
         if let Ok(Call::Any(call)) = &self.call { call.lane() } else { Lane::default() }
     }
 
-    /// The fingerprint of the call that [`Request::write`] returns.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn fingerprint(&self) -> Option<Fingerprint> {
-        match &self.call {
-            Ok(Call::Keyed(_, call)) => call.fingerprint,
-            Ok(Call::Any(call)) => call.fingerprint(),
-            _ => None,
-        }
-    }
-
     /// Returns the call that the node `me` must make next: its server, its payload and its timeout.
     ///
     /// # Errors
@@ -167,16 +156,6 @@ impl<T> Request<T> {
     pub fn on_answer(
         &mut self,
         answer: Result<Bytes, CallError>,
-        asker: Asker<'_>,
-    ) -> Option<Result<T, ServiceError>> {
-        self.on_encoded_answer(answer.map(Encoded::from), asker)
-    }
-
-    /// Like [`Request::on_answer`], with the fingerprint of the reply.
-    #[doc(hidden)]
-    pub fn on_encoded_answer(
-        &mut self,
-        answer: Result<Encoded, CallError>,
         asker: Asker<'_>,
     ) -> Option<Result<T, ServiceError>> {
         let reply = match &mut self.call {
@@ -379,7 +358,7 @@ impl Call {
             Self::Lease(call) => to(&LeaseServer::on(me), call),
             Self::Hold(lease) => HolderCall::Hold(lease.bid.clone()).write(me),
             Self::Fence(name, holder) => HolderCall::Fence(name.clone(), *holder).write(me),
-            Self::Keyed(router, call) => ((*router).into(), Ok(call.bytes.clone())),
+            Self::Keyed(router, call) => ((*router).into(), Ok(call.clone())),
             Self::Any(call) => return Ok(call.write(me)?),
         };
         Ok((server, payload.map_err(ServiceError::Encode)?, timeout))
@@ -387,10 +366,7 @@ impl Call {
 
     /// Decodes the answer by the protocol of the server that was called. A failed call for a
     /// fencing token counts as a refusal. Returns `None` if a call to any member continues.
-    fn read(&mut self, answer: Result<Encoded, CallError>) -> Result<Option<Reply>, ServiceError> {
-        let fingerprint = answer.as_ref().ok().and_then(|reply| reply.fingerprint);
-        let encoded = |bytes| Encoded { bytes, fingerprint };
-        let answer = answer.map(|reply| reply.bytes);
+    fn read(&mut self, answer: Result<Bytes, CallError>) -> Result<Option<Reply>, ServiceError> {
         let reply = match self {
             Self::Group(_) | Self::BeforeRegister(..) | Self::CheckHolder(..) => {
                 let is_overdue =
@@ -403,10 +379,8 @@ impl Call {
             Self::Topic(..) => read_whole(&answer?).map(Reply::Topic),
             Self::Lease(_) | Self::Hold(_) => read_whole(&answer?).map(Reply::Lease),
             Self::Fence(..) => answer.map_or(Ok(None), |it| read_whole(&it)).map(Reply::Fence),
-            Self::Keyed(..) => Ok(Reply::Keyed(encoded(answer.map_err(KeyedError::of_router)?))),
-            Self::Any(call) => {
-                return Ok(call.on_answer(answer).transpose()?.map(encoded).map(Reply::Any));
-            }
+            Self::Keyed(..) => Ok(Reply::Keyed(answer.map_err(KeyedError::of_router)?)),
+            Self::Any(call) => return Ok(call.on_answer(answer).transpose()?.map(Reply::Any)),
         };
         reply.map(Some).map_err(ServiceError::Decode)
     }

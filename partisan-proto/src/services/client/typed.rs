@@ -24,7 +24,7 @@ impl<I: Interface, P: Protocol<Call = I, Reply = I::Reply>> Transport for (Keyed
     fn invoke<M: Method<I>>(self, call: I, timeout: Option<Duration>) -> Request<M::Output> {
         let (servers, key) = self;
         let timeout = timeout.unwrap_or(servers.timeout);
-        let call = KeyedProtocol::<P>::encode_call(key, timeout, &call);
+        let call = KeyedProtocol::<P>::write_call(key, timeout, &call);
         servers.request_as(call, timeout, |_, reply| {
             let reply = Keyed::<P>::read(reply)?;
             let output = reply.and_then(|reply| M::output(reply).map_err(KeyedError::Decode));

@@ -37,6 +37,8 @@ impl Protocol for HolderCheck {
     type Call = (u8, ProcessName, ProcessId, Option<ProcessId>);
     type Reply = GroupReply;
     type Cast = Never;
+
+    const __IS_OF_LIBRARY: bool = true;
 }
 
 impl HolderCheck {

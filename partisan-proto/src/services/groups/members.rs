@@ -10,7 +10,8 @@ use super::{Choice, GROUP_NAMES, GroupCounts, Recipient};
 use crate::interface::marked::Mark;
 use crate::processes::behaviour::{Never, Protocol};
 use crate::types::{
-    Bounded, NodeId, NotWritten, ProcessId, ProcessName, read_whole, without_trailer, write_whole,
+    Bounded, NodeId, NotWritten, ProcessId, ProcessName, ReadError, read_whole, without_trailer,
+    write_checked,
 };
 
 /// The maximum length of the value of a member, in bytes.
@@ -32,6 +33,8 @@ impl Protocol for MemberProtocol {
     type Call = MemberCall;
     type Reply = MemberReply;
     type Cast = Never;
+
+    const __IS_OF_LIBRARY: bool = true;
 }
 
 /// A [`MemberRequest`] with a tag byte that distinguishes it from a [`GroupCall`](super::GroupCall).
@@ -163,7 +166,8 @@ pub enum MemberReply {
     Drawn([ProcessId; 2]),
 }
 
-/// The value of a member: at most [`MAX_VALUE`] bytes in the postcard format.
+/// The value of a member: at most [`MAX_VALUE`] bytes in the postcard format. Values are equal if those bytes
+/// are, whatever their [trailers](crate::types::write_checked).
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[doc(alias("presence", "metadata"))]
 pub struct Value(Bounded<u8, MAX_VALUE>);
@@ -186,7 +190,11 @@ impl Value {
     /// # Errors
     /// [`ValueError`].
     pub fn new(value: &(impl Serialize + ?Sized)) -> Result<Self, ValueError> {
-        let bytes = write_whole(value).map_err(ValueError::Encode)?;
+        Self::of_payload(&write_checked(value).map_err(ValueError::Encode)?)
+    }
+
+    pub(super) fn of_payload(payload: &[u8]) -> Result<Self, ValueError> {
+        let bytes = if payload.len() > MAX_VALUE { without_trailer(payload) } else { payload };
         if bytes.len() > MAX_VALUE {
             return Err(ValueError::TooLong(bytes.len()));
         }
@@ -197,8 +205,8 @@ impl Value {
     ///
     /// # Errors
     /// If it was written as another type.
-    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, postcard::Error> {
-        read_whole(&self.0)
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, ReadError> {
+        Ok(read_whole(&self.0)?)
     }
 
     pub(super) fn as_bytes(&self) -> &[u8] {
@@ -207,6 +215,11 @@ impl Value {
 
     pub(super) fn len(&self) -> usize {
         self.0.len()
+    }
+
+    /// The length that counts toward [`MAX_VALUE_BYTES`](super::MAX_VALUE_BYTES).
+    pub(super) fn len_without_trailer(&self) -> usize {
+        without_trailer(&self.0).len()
     }
 }
 
@@ -237,18 +250,5 @@ impl MemberChange {
 
     pub(super) fn write(&self, group: &ProcessName) -> Bytes {
         CHANGE_MARK.write(&(GROUP_NAMES.to_application(group), self))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::trailer::with_trailer;
-
-    #[test]
-    fn values_compare_without_their_trailers() {
-        let checked = |number| Value(Bounded::from_first(with_trailer(&[number], 4)));
-        assert_eq!(checked(21), Value::new(&21_u32).unwrap());
-        assert_ne!(checked(21), checked(22));
     }
 }

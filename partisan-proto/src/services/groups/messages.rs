@@ -15,6 +15,7 @@ use sha2::{Digest, Sha256};
 use super::roll_call::ShortId;
 use super::{Place, RecordChange, RecordPart, RecordState, ServerRun, Value};
 use crate::interface::declaration::services::groups::{OFFER, SERVER_MARK as MARK};
+use crate::processes::behaviour::Never;
 use crate::processes::description::{Meaning, MessageKind};
 use crate::types::{NodeId, ProcessId, ProcessName, Serial};
 
@@ -29,12 +30,15 @@ const GOSSIP_SUFFIX: &str = ".all";
 /// A message to a group server. Variants are appended, and never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum MemberMessage {
-    /// The sender wants the values of the receiver's members. Only a server of 0.1.12 sends this.
-    AskValues(ValuesRequest),
-    /// The answer: the values that were set after `asked.after`, up to the change `last`.
-    Values { asked: ValuesRequest, last: u64, values: Vec<MemberValue> },
+    /// These two are never sent. They keep the indexes of the later variants.
+    Unused0(Never),
+    Unused1(Never),
     /// A message for the members on the receiver's node that have room for it.
-    Offer { group: ProcessName, reply_to: ProcessId, payload: Vec<u8> },
+    Offer {
+        group: ProcessName,
+        reply_to: ProcessId,
+        payload: Vec<u8>,
+    },
     /// A local forwarder has started.
     ForwarderStarted(ProcessName, Serial),
     /// The compact form of a comparison, for servers that know the same set of servers. This and
@@ -57,13 +61,22 @@ pub(super) enum MemberMessage {
     /// A broadcast that demands a higher heartbeat from the server with this state.
     Challenge(RecordState),
     /// A broadcast that asks the sender's first `responders` ring successors for an invitation.
-    Search { state: RecordState, responders: u8 },
+    Search {
+        state: RecordState,
+        responders: u8,
+    },
     /// A client's own state. It only reaches servers that announce [`hub_name`].
     AskDigest(RecordState),
     /// The answer: the hub's own state, and a hash of all records unless a heartbeat is overdue.
-    Digest { state: RecordState, digest: Option<u64> },
+    Digest {
+        state: RecordState,
+        digest: Option<u64>,
+    },
     /// The nodes that have a witness, in a [roll call](super::roll_call).
-    Present { ticks_left: u8, names: Vec<ShortId> },
+    Present {
+        ticks_left: u8,
+        names: Vec<ShortId>,
+    },
     /// The sender is catching up, and wants to keep dead nodes out of its roster.
     AskDeparted,
     /// The answer: the last states of the nodes that have recently departed.
@@ -99,14 +112,6 @@ pub(super) struct MemberValue {
     /// The change by which the member joined.
     pub(super) joined: u64,
     pub(super) value: Value,
-}
-
-impl NodeValues {
-    /// The answer to a [`MemberMessage::AskValues`].
-    pub(super) fn without_numbers(self) -> MemberMessage {
-        let values = self.values.into_iter().map(|(_, value)| value).collect();
-        MemberMessage::Values { asked: self.asked, last: self.last, values }
-    }
 }
 
 impl MemberMessage {

@@ -249,17 +249,12 @@ impl GroupServer {
     ) {
         let me = cx.me();
         match news {
-            MemberMessage::AskValues(asked) => {
-                self.replicate(cx, replication::Input::Request(from, Request::OwnValues(asked)));
-            }
             MemberMessage::AskValuesOf(owners) => {
                 self.replicate(cx, replication::Input::Request(from, Request::Values(owners)));
             }
             MemberMessage::AskDeparted => {
                 self.replicate(cx, replication::Input::Request(from, Request::Departed));
             }
-            // This server never sends the request that it answers.
-            MemberMessage::Values { .. } => {}
             MemberMessage::ValuesOf(values) => {
                 self.replicate(cx, replication::Input::Values(from, values))
             }
@@ -463,8 +458,14 @@ impl GroupServer {
             return MemberReply::Full;
         }
 
-        if self.values.get(&member) != Some(&value) && !self.forwarders.contains(process.serial) {
-            self.followers.on_new_value(&member);
+        // An equal value with another trailer is stored, because it may correct the type.
+        let stored = self.values.get(&member);
+        if stored.map(Value::as_bytes) != Some(value.as_bytes())
+            && !self.forwarders.contains(process.serial)
+        {
+            if stored != Some(&value) {
+                self.followers.on_new_value(&member);
+            }
             self.values.set(&mut self.records, cx.now(), cx.me(), member, value);
             self.schedule(cx, BATCH_DELAY, Task::BroadcastChanges);
         }
@@ -549,6 +550,8 @@ impl Protocol for GroupServer {
     type Call = GroupCall;
     type Reply = GroupReply;
     type Cast = GroupNews;
+
+    const __IS_OF_LIBRARY: bool = true;
 }
 
 impl GenServer for GroupServer {

@@ -54,7 +54,8 @@ impl Values {
 
     /// Whether setting a local member's value would stay within [`MAX_VALUE_BYTES`].
     pub(super) fn has_room(&self, member: &Member, value: &Value) -> bool {
-        self.own_bytes - self.get(member).map_or(0, Value::len) + value.len() <= MAX_VALUE_BYTES
+        let replaced = self.get(member).map_or(0, Value::len_without_trailer);
+        self.own_bytes - replaced + value.len_without_trailer() <= MAX_VALUE_BYTES
     }
 
     /// Sets the value of a local member, and announces its sequence number in this node's record.
@@ -68,7 +69,7 @@ impl Values {
     ) {
         let number = records.renew(now, values_name(server.node), server);
         self.own = Some(server.node);
-        self.own_bytes += value.len();
+        self.own_bytes += value.len_without_trailer();
         self.insert(member, value, number);
     }
 
@@ -89,7 +90,7 @@ impl Values {
         let (_, process) = member;
         self.by_number.remove(&(process.node, number));
         if self.own == Some(process.node) {
-            self.own_bytes -= value.len();
+            self.own_bytes -= value.len_without_trailer();
         }
     }
 

@@ -28,22 +28,22 @@ use serde::{Deserialize, Serialize};
 use super::{KeyedError, ShardId, check_key};
 use crate::interface::Server;
 use crate::interface::declaration::services::keyed::{
-    HAS_CALL, PROBATION, PROBE_OF, QUESTION, RESTART,
+    HAS_CALL, PROBATION, PROBE_OF, QUESTION, RELAYED, RESTART,
 };
-use crate::interface::marked::Mark;
+use crate::interface::marked::{CALL, Mark};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{Never, Protocol};
 use crate::processes::description::{Decoder, Meaning, MessageKind, Payload};
 use crate::processes::overview::Role;
 use crate::types::{
-    Bounded, CallError, Duration, Encoded, ExitReason, NodeId, ProcessId, ReplyTo, read_whole,
-    without_trailer, write_behind, write_whole,
+    Bounded, CallError, Duration, ExitReason, NodeId, NotWritten, ProcessId, ReplyTo, TypeOwner,
+    append_flat, read_whole, unwrap_ok, without_trailer, wrap_in_ok, write_behind, write_payload,
+    write_whole,
 };
 
-/// The first byte of a call to any behavior.
-const CALL: u8 = 0;
+/// The bytes of a [`KeyedCall`] before its call, without those of the key.
+const MAX_HEAD_LEN: usize = 1 + 2 + 10 + 5;
 const HOST: u8 = 3;
-const RELAYED: u8 = 7;
 /// The encoding of [`Request::Probation`].
 pub(super) const PROBATION_REQUEST: &[u8] = &[PROBATION];
 /// The maximum number of keys in a [`Request::Restart`].
@@ -139,7 +139,7 @@ impl HostRequest {
 }
 
 impl Presence {
-    /// The version of a new router. A node of 0.1.12 would place shards differently beside a lower one.
+    /// The version of a new router, and the step that [changes its readiness](Self::is_ready).
     pub(super) const FIRST_VERSION: u64 = 1 << 32;
 
     /// Whether a router is [ready](super::standby). This struct's wire format is frozen, so a router
@@ -177,6 +177,10 @@ impl<P: Protocol> Protocol for KeyedProtocol<P> {
     type Call = KeyedCall<P::Call>;
     type Reply = Result<P::Reply, KeyedError>;
     type Cast = Never;
+
+    fn __write_call(call: &Self::Call) -> Result<Bytes, postcard::Error> {
+        Self::enclose(&call.key, call.timeout, &call.call)
+    }
 }
 
 impl<P: Protocol> KeyedProtocol<P> {
@@ -185,24 +189,17 @@ impl<P: Protocol> KeyedProtocol<P> {
     /// # Errors
     /// [`KeyedError::KeyTooLong`]; [`KeyedError::NotSent`] if the call does not serialize.
     pub fn write_call(key: &str, timeout: Duration, call: &P::Call) -> Result<Bytes, KeyedError> {
-        Ok(Self::encode_call(key, timeout, call)?.bytes)
+        check_key(key)?;
+        Self::enclose(key, timeout, call)
+            .map_err(|error| KeyedError::NotSent(format!("{}", NotWritten(&error))))
     }
 
-    /// Like [`KeyedProtocol::write_call`], with the fingerprint of `call`, which the router passes on.
-    pub(crate) fn encode_call(
-        key: &str,
-        timeout: Duration,
-        call: &P::Call,
-    ) -> Result<Encoded, KeyedError> {
-        check_key(key)?;
-        let head = crate::types::append(alloc::vec![CALL], &(key, timeout));
-        let written = head.and_then(|head| Encoded::write_behind(&head, call));
-        written
-            .map(|it| Encoded {
-                fingerprint: it.fingerprint.map(crate::types::Fingerprint::enclose),
-                ..it
-            })
-            .map_err(|error| KeyedError::NotSent(format!("{}", crate::types::NotWritten(&error))))
+    /// The trailer covers only `call`, because the router passes on only that.
+    fn enclose(key: &str, timeout: Duration, call: &P::Call) -> Result<Bytes, postcard::Error> {
+        let mut head = Vec::with_capacity(key.len() + MAX_HEAD_LEN);
+        head.push(CALL);
+        append_flat(&mut head, &(key, timeout));
+        write_payload(&head, call, TypeOwner::Application, Bytes::copy_from_slice)
     }
 }
 
@@ -231,6 +228,7 @@ impl Request {
 
 impl KeyedCall<Bytes> {
     fn read(body: &[u8]) -> Option<Self> {
+        // A caller that knows only the types of the messages writes a trailer for the whole `KeyedCall`.
         let ((key, timeout), call) = postcard::take_from_bytes(without_trailer(body)).ok()?;
         Some(Self { key, timeout, call: [&[CALL], call].concat().into() })
     }
@@ -289,16 +287,15 @@ pub(super) fn answer(cx: &mut ActorContext<'_>, reply_to: ReplyTo, value: &impl 
 /// Encodes the router's answer to a [`KeyedCall`], from the encoded reply of its server.
 pub(super) fn write_outcome(outcome: Result<Bytes, KeyedError>) -> Bytes {
     match outcome {
-        // A trailer is valid only for a value of the same length.
-        Ok(reply) => [&[OK], without_trailer(&reply)].concat().into(),
+        Ok(reply) => wrap_in_ok(&reply).into(),
         Err(error) => write_whole(&Found::Err(error)).unwrap_or_default(),
     }
 }
 
 /// The inverse of [`write_outcome`]. An error that does not decode may be of a call that has run.
-pub(in crate::services) fn read_outcome(answer: &Bytes) -> Result<Bytes, KeyedError> {
-    if answer.first() == Some(&OK) {
-        return Ok(answer.slice(1..without_trailer(answer).len().max(1)));
+pub(super) fn read_outcome(answer: &Bytes) -> Result<Bytes, KeyedError> {
+    if let Some(reply) = unwrap_ok(answer) {
+        return Ok(reply.into());
     }
     let error = read_whole::<Found>(answer).ok().and_then(Result::err);
     Err(error.unwrap_or_else(|| KeyedError::Decode("an unknown error of another router".into())))
@@ -326,25 +323,4 @@ pub(super) fn read_found(result: &Result<Bytes, CallError>) -> Found {
 pub(super) fn unserved(server: ProcessId) -> ExitReason {
     let bytes = write_behind(b"keyed", &server).unwrap_or_default();
     ExitReason::shutdown_with(&bytes).unwrap_or(ExitReason::Kill)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::trailer::with_trailer;
-
-    #[test]
-    fn a_router_keeps_the_trailer_of_an_enclosed_call_and_drops_all_others() {
-        let head = write_whole(&("key", Duration::ZERO)).unwrap();
-        let call = with_trailer(&[21], 4);
-        for (body, expected) in [
-            ([&head, &call[..]].concat(), &call[..]),
-            (with_trailer(&[&head[..], &[21]].concat(), 20), &[21]),
-        ] {
-            assert_eq!(KeyedCall::read(&body).unwrap().call, [&[CALL], expected].concat());
-        }
-
-        assert_eq!(write_outcome(Ok(with_trailer(&[42], 4).into()))[..], [OK, 42]);
-        assert_eq!(read_outcome(&with_trailer(&[OK, 42], 18).into()).unwrap()[..], [42]);
-    }
 }

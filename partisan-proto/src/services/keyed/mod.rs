@@ -246,7 +246,6 @@ mod work;
 pub use admission::SharedLimits;
 pub(crate) use direct::{Attempt, DirectCalls, Verdict};
 pub use error::KeyedError;
-pub(super) use messages::read_outcome;
 pub use messages::{HostRequest, KeyedCall, KeyedProtocol};
 pub use router::KeyRouter;
 pub use shared::KeyedCounts;

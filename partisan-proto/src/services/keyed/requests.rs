@@ -35,8 +35,8 @@ use crate::processes::overview::CallStats;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::sync::Mutex;
 use crate::types::{
-    CallError, CommandError, Duration, Encoded, ExitReason, Failure, Fingerprint, Instant, NodeId,
-    ProcessId, ReplyTo, write_whole,
+    CallError, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, ReplyTo,
+    write_whole,
 };
 
 /// The bounds of the exponential backoff between retries.
@@ -101,7 +101,6 @@ struct Call {
     reply_to: ReplyTo,
     /// Empty if another router only wants the server [located](Requests::locate_for).
     payload: Bytes,
-    fingerprint: Option<Fingerprint>,
     pool: Pool,
     arrived_at: Instant,
     deadline: Instant,
@@ -219,7 +218,6 @@ impl Requests {
                 let call = Call {
                     reply_to,
                     payload,
-                    fingerprint: cx.request_fingerprint().and_then(Fingerprint::enclosed),
                     pool,
                     arrived_at,
                     deadline,
@@ -598,15 +596,14 @@ impl Requests {
             // Leave it to `Task::Expire`, whose error tells the caller that the call has not run.
             Some(call) if call.deadline <= cx.now() => return,
             Some(call) if cx.is_abandoned(&call.reply_to) => return self.forget(cx, id),
-            Some(Call { reply_to, payload, fingerprint, deadline, sent, .. }) => {
+            Some(Call { reply_to, payload, deadline, sent, .. }) => {
                 self.agenda.remove(*deadline, Task::Expire(id));
                 let timeout = Some(deadline.since(cx.now()));
                 let payload =
                     if entry.is_nested { nested_request(payload) } else { payload.clone() };
                 cx.set_trace(cx.trace_of(reply_to));
                 let lane = self.lanes.of(&entry.key);
-                let call = Encoded { bytes: payload, fingerprint: *fingerprint };
-                let number = cx.call_encoded(Server::Process(server.into()), call, timeout, lane);
+                let number = cx.call_on(Server::Process(server.into()), payload, timeout, lane);
                 cx.set_trace(None);
                 *sent.insert(number)
             }
@@ -769,10 +766,6 @@ impl Requests {
 
     fn finish(&mut self, cx: &mut ActorContext<'_>, id: u64, outcome: Result<Bytes, KeyedError>) {
         if let Some((key, call)) = self.remove(id) {
-            // Only the server's own reply has a fingerprint, and only a caller that has enclosed one expects it.
-            let fingerprint =
-                call.fingerprint.and(call.sent).and_then(|number| cx.answer_fingerprint(number));
-            let outcome = outcome.map(|bytes| Encoded { bytes, fingerprint });
             self.answer(cx, call.reply_to, &key, outcome, call.is_counted);
         }
     }
@@ -799,7 +792,7 @@ impl Requests {
         cx: &mut ActorContext<'_>,
         to: ReplyTo,
         key: &str,
-        outcome: Result<Encoded, KeyedError>,
+        outcome: Result<Bytes, KeyedError>,
         is_counted: bool,
     ) {
         match &outcome {
@@ -807,9 +800,7 @@ impl Requests {
             Ok(_) => self.stats.lock().on_successes(1),
             Err(error) => self.stats.lock().on_failure(cx.now(), key, error.clone()),
         }
-        let fingerprint = outcome.as_ref().ok().and_then(|reply| reply.fingerprint);
-        let bytes = write_outcome(outcome.map(|reply| reply.bytes));
-        cx.reply_encoded(to, Encoded { bytes, fingerprint });
+        cx.reply(to, Ok(write_outcome(outcome)));
     }
 }
 

@@ -59,6 +59,8 @@ impl Protocol for HolderCall {
     type Call = (u8, Self);
     type Reply = LeaseReply;
     type Cast = Never;
+
+    const __IS_OF_LIBRARY: bool = true;
 }
 
 impl HolderCall {

@@ -261,23 +261,6 @@ pub enum LeaseCall {
     Holder(ProcessName),
     /// Ask whether the server has these options.
     Compare(LeaseOptions),
-    /// Ask another server for its vote. Only servers of 0.1.12 do so by a call.
-    Vote(VoteRequest),
-    /// Ask another server for the process that has its vote. Only servers of 0.1.12 do so by a call.
-    Voted(ProcessName),
-}
-
-/// Asks for the vote of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VoteRequest {
-    /// The name.
-    pub name: ProcessName,
-    /// The process that wants the lease.
-    pub holder: ProcessId,
-    /// The attempt number, which increases with each request of the sender.
-    pub attempt: u64,
-    /// The options of the asking server.
-    pub options: LeaseOptions,
 }
 
 /// The reply of a lease server.
@@ -288,9 +271,9 @@ pub enum LeaseReply {
     Held(Instant),
     /// The request was carried out.
     Done,
-    /// This process holds the lease, or has the vote.
+    /// This process holds the lease.
     Taken(ProcessId),
-    /// No process holds the lease, or the vote is free.
+    /// No process holds the lease.
     Free,
     /// Not enough voters can vote. A voter cannot while it has given [`MAX_VOTES`] votes.
     Unavailable,
@@ -300,11 +283,4 @@ pub enum LeaseReply {
     OtherOptions(NodeId),
     /// The processes of this node hold [`MAX_LEASES`] leases, or as many requests wait.
     Full,
-}
-
-/// What a lease server of 0.1.12 tells another.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LeaseCast {
-    /// Releases the votes that a process got in this attempt or an earlier one.
-    GiveBack(ProcessName, ProcessId, u64),
 }

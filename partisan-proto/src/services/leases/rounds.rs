@@ -14,7 +14,7 @@ use super::peers::{Peers, send_answer, send_request};
 use super::tally::{Outcome, Tally};
 use super::unconfirmed::Unconfirmed;
 use super::votes::{MAX_VOTES, Owner, Verdict, Votes};
-use super::{LeaseOptions, LeaseReply, VoteRequest};
+use super::{LeaseOptions, LeaseReply};
 use crate::interface::Signal;
 use crate::processes::behaviour::Caller;
 use crate::processes::{ActorContext, Mail, Order};
@@ -284,20 +284,6 @@ impl Rounds {
             }
         };
         subjects.iter().take(MAX_SUBJECTS).map(verdict).collect()
-    }
-
-    /// Votes on a call for one lease, which a server of 0.1.12 makes before its first [`Mail`].
-    pub(super) fn answer_call(&mut self, now: Instant, request: &VoteRequest) -> LeaseReply {
-        let VoteRequest { name, holder, attempt, options } = request;
-        if !self.conflicts.allows(&self.peers, options) {
-            return LeaseReply::OtherOptions(self.peers.me);
-        }
-        let owner = Owner { process: *holder, attempt: *attempt, is_holder: false };
-        match self.votes.ask(now, name, owner) {
-            Verdict::Yes => LeaseReply::Done,
-            Verdict::Taken(other) => LeaseReply::Taken(other.process),
-            Verdict::Unavailable | Verdict::OtherOptions => LeaseReply::Unavailable,
-        }
     }
 
     /// Decodes a signal as [`Mail`]: the peers' messages and session changes, which the node delivers in

@@ -19,10 +19,10 @@ use super::clocks::Timestamp;
 use super::fences::{Fences, Requester, TokenRequest};
 use super::highest::HighestToken;
 use super::rounds::{Item, Kind, Rounds, Subject};
-use super::{LEASE_SERVER, LeaseCall, LeaseCast, LeaseOptions, LeaseReply, MAX_LEASES};
+use super::{LEASE_SERVER, LeaseCall, LeaseOptions, LeaseReply, MAX_LEASES};
 use crate::interface::{Server, Signal};
 use crate::processes::behaviour::{
-    CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
+    CallResult, Caller, GenServer, Info, Init, Never, Next, Protocol, ServerRef,
 };
 use crate::processes::host::Notice;
 use crate::processes::names::Namespace;
@@ -162,11 +162,6 @@ impl LeaseServer {
                 Some(LeaseReply::Done)
             }
             LeaseCall::Compare(_) => Some(LeaseReply::OtherOptions(cx.me().node)),
-            LeaseCall::Vote(request) => Some(self.rounds.answer_call(cx.now(), &request)),
-            LeaseCall::Voted(name) => {
-                let owner = self.rounds.votes.owner(cx.now(), &name);
-                Some(owner.map_or(LeaseReply::Free, |owner| LeaseReply::Taken(owner.process)))
-            }
         };
 
         self.run(cx);
@@ -519,7 +514,9 @@ impl LeaseServer {
 impl Protocol for LeaseServer {
     type Call = LeaseCall;
     type Reply = LeaseReply;
-    type Cast = LeaseCast;
+    type Cast = Never;
+
+    const __IS_OF_LIBRARY: bool = true;
 }
 
 impl GenServer for LeaseServer {
@@ -563,10 +560,8 @@ impl GenServer for LeaseServer {
         true
     }
 
-    fn handle_cast(&mut self, cast: LeaseCast, _: &mut ActorContext<'_>) -> Next<Self> {
-        let LeaseCast::GiveBack(name, holder, attempt) = cast;
-        self.rounds.votes.release(&name, holder, attempt);
-        Next::Wait
+    fn handle_cast(&mut self, cast: Never, _: &mut ActorContext<'_>) -> Next<Self> {
+        match cast {}
     }
 
     fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {

@@ -22,8 +22,7 @@ use crate::interface::declaration::services::topics::SERVER_MARK as MARK;
 use crate::types::{ChannelId, Incarnation, ProcessId, Serial};
 use crate::wire::StableHasher;
 
-/// Servers count their epochs from here, which shows that they publish to patterns. One of 0.1.12 counts from
-/// `1 << 32`, and sends no [`Details`] to a peer with a lower epoch.
+/// Servers count their epochs from here. One of the last release ends its patterns beside a lower epoch.
 pub(super) const FIRST_EPOCH: u64 = 1 << 33;
 
 /// The epoch for a server's new links. It grows whenever the server drops or resets a link.

@@ -244,9 +244,6 @@
 //! On one node, the publishers whose topics match the same pattern take turns on each channel. So a slow link to one of
 //! its subscribers delays them all.
 //!
-//! A server of 0.1.12 confirms a pattern, but publishes nothing to it. So while a server has a link to one, it refuses
-//! patterns with [`TopicRefusal::OldNode`], and ends those that it has with [`TopicEvent::Refused`].
-//!
 //! # Batching
 //!
 //! Small messages that are queued together are batched, so counters and interposers see fewer
@@ -326,7 +323,7 @@ use serde::{Deserialize, Serialize};
 use crate::interface::declaration::services::topics::EVENT_MARK;
 pub use crate::interface::declaration::services::topics::TOPIC_SERVER;
 use crate::processes::description::{Meaning, MessageKind};
-use crate::types::{ChannelId, Duration, NodeId, NotWritten, ProcessId, read_whole};
+use crate::types::{ChannelId, Duration, NotWritten, ProcessId, read_whole};
 
 /// The maximum number of topics with subscribers on one node. It is also the default limit of the cluster,
 /// which [`max_topics`](crate::config::ProcessConfig::max_topics) raises.
@@ -367,12 +364,13 @@ pub enum TopicEvent<T> {
     /// The subscriber may have missed an unknown number of publications. A node that uses topics
     /// has crashed, is unreachable, or has returned and may have published meanwhile.
     Gap,
-    /// A publication that does not decode as `T`.
+    /// A publication that does not decode as `T`, or was written as another type. [`TopicMessage::decode`]
+    /// returns the cause, and the tokio driver logs it.
     Unreadable,
     /// The subscription has ended, because the topic server or the topic's forwarder has stopped.
     Ended,
-    /// The server ends the subscription to a pattern, for this reason: [`TopicRefusal::OldNode`].
-    /// [`TopicEvent::Ended`] follows.
+    /// The server ends the subscription for this reason, and [`TopicEvent::Ended`] follows. The server of this
+    /// release has no such reason.
     // Unboxed, its one-byte tag would become that of every event, and each move of a message would be slow.
     Refused(Box<TopicRefusal>),
 }
@@ -557,7 +555,4 @@ pub enum TopicRefusal {
     /// The request needs the name of a topic, and has a pattern.
     #[error("only a subscription takes a pattern; use a name from `TopicName::new`")]
     IsPattern,
-    /// This node uses topics and runs 0.1.12, so it would publish nothing to a pattern.
-    #[error("the node {0} runs 0.1.12, which has no patterns; upgrade it, and subscribe again")]
-    OldNode(NodeId),
 }

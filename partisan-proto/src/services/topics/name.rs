@@ -1,7 +1,7 @@
 //! The names of topics, and patterns.
 //!
-//! On the wire, a pattern is a name that begins with two Unicode noncharacters. So a server of 0.1.12 can decode a
-//! sync that has one, and the protocol of subscriptions need not tell the two apart.
+//! On the wire, a pattern is a name that begins with two Unicode noncharacters. So the protocol of subscriptions
+//! need not tell the two apart.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::{EVENT_MARK, MAX_PUBLICATION, TopicEvent, TopicRefusal};
-use crate::types::append;
+use crate::types::{append, without_trailer};
 
 /// The maximum length of the name of a topic, in bytes of UTF-8.
 pub const MAX_TOPIC_NAME: usize = 255;
@@ -120,7 +120,10 @@ impl TopicName {
         self.refuse_pattern()?;
         let buffer = EVENT_MARK.append(buffer, &(self, TopicEvent::Message(())));
         let head = buffer.len();
-        let buffer = append(buffer, message).map_err(TopicRefusal::Encode)?;
+        let mut buffer = append(buffer, message).map_err(TopicRefusal::Encode)?;
+        if buffer.len() - head > MAX_PUBLICATION {
+            buffer.truncate(head + without_trailer(&buffer[head..]).len());
+        }
         match buffer.len() - head {
             0..=MAX_PUBLICATION => Ok(buffer),
             bytes => Err(TopicRefusal::MessageTooLong(bytes)),

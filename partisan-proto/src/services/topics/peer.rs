@@ -15,7 +15,7 @@
 //! A corrupt message can make the two servers disagree. The one that notices resets the link.
 
 use super::interests::{Changes, Interests};
-use super::messages::{Batch, FIRST_EPOCH, Link, Policies};
+use super::messages::{Batch, Link, Policies};
 use super::progress::{NODE_PATIENCE, Progress};
 use super::rounds::RoundState;
 use crate::types::rtt::Rtt;
@@ -120,11 +120,6 @@ impl Peer {
     /// Whether this server knows the peer's epoch.
     pub(super) const fn is_linked(&self) -> bool {
         self.peer_epoch > 0
-    }
-
-    /// Whether the peer is known to run a release without patterns.
-    pub(super) const fn lacks_patterns(&self) -> bool {
-        self.is_linked() && self.peer_epoch < FIRST_EPOCH
     }
 
     /// Whether a round can replace the message that is due.

@@ -149,11 +149,6 @@ impl TopicServer {
             // The remaining calls have to wait.
             TopicCall::Subscribe(topic, process, when_full) => {
                 topic.check()?;
-                if let Some(refusal) =
-                    topic.is_pattern().then(|| self.refusal_of_patterns()).flatten()
-                {
-                    return Err(refusal);
-                }
                 self.refuse_if_busy(self.subscriptions.waiting_for(&topic))?;
                 let request = (topic, process, when_full);
                 self.subscriptions.subscribe(cx, &mut self.audiences, request, caller)?;
@@ -174,12 +169,6 @@ impl TopicServer {
     fn refuse_if_busy(&self, backlog: usize) -> Result<(), TopicRefusal> {
         let limit = if backlog < TOPIC_RESERVE { 2 * MAX_WAITING } else { MAX_WAITING };
         if self.waiting() < limit { Ok(()) } else { Err(TopicRefusal::Busy) }
-    }
-
-    /// Why this node can have no patterns now.
-    fn refusal_of_patterns(&self) -> Option<TopicRefusal> {
-        let (server, _) = self.peers.iter().find(|(_, peer)| peer.lacks_patterns())?;
-        Some(TopicRefusal::OldNode(server.node))
     }
 
     /// The number of requests without an answer.
@@ -383,13 +372,6 @@ impl TopicServer {
         self.dialing.note_addresses(cx);
         self.rtt = cx.rtt();
         self.poll_buffers(cx);
-        // This precedes the confirmations, because an old server confirms patterns too.
-        if self.subscriptions.has_patterns()
-            && let Some(refusal) = self.refusal_of_patterns()
-        {
-            self.subscriptions.end_patterns(cx, &mut self.audiences, &refusal);
-            self.sync_all(cx);
-        }
 
         let Some(elapsed) = self.catch_up_since.map(|since| cx.now().since(since)) else { return };
         self.update_readiness(cx, elapsed);
@@ -437,6 +419,8 @@ impl Protocol for TopicServer {
     type Call = TopicCall;
     type Reply = TopicReply;
     type Cast = Never;
+
+    const __IS_OF_LIBRARY: bool = true;
 }
 
 impl GenServer for TopicServer {

@@ -30,8 +30,6 @@ pub(super) struct Subscriptions {
     pub(super) interests: Interests,
     /// Boxed, because up to half of the slots of the map are empty.
     topics: OrderedMap<TopicName, Box<Topic>>,
-    /// How many of them are patterns.
-    patterns: usize,
     /// Each subscriber with the monitor on it, and its topics.
     subscribers: OrderedMap<Serial, (u64, OrderedSet<TopicName>)>,
     monitors: OrderedMap<u64, Monitored>,
@@ -92,10 +90,6 @@ impl Subscriptions {
         self.topics.iter().map(|(name, topic)| (name.as_str(), topic.subscribers.len()))
     }
 
-    pub(super) const fn has_patterns(&self) -> bool {
-        self.patterns > 0
-    }
-
     pub(super) fn has_unconfirmed(&self) -> bool {
         !self.unconfirmed.is_empty()
     }
@@ -137,7 +131,6 @@ impl Subscriptions {
             self.monitors.insert(monitor, Monitored::Forwarder(name.clone()));
             audiences.set(cx.me(), name.clone(), Some(forwarder.serial));
             let added = self.interests.add(name.clone(), forwarder.serial);
-            self.patterns += usize::from(name.is_pattern());
             Box::new(Topic::new(forwarder, monitor, added))
         });
         if let Some(policy) = topic.set(serial, Some(when_full)) {
@@ -257,7 +250,6 @@ impl Subscriptions {
         reply: &TopicReply,
     ) {
         let Some(topic) = self.topics.remove(name) else { return };
-        self.patterns -= usize::from(name.is_pattern());
         self.interests.forget_policy(topic.policy_version);
         self.interests.remove(topic.added);
         self.unconfirmed.remove(&topic.added);
@@ -288,25 +280,6 @@ impl Subscriptions {
         while let Some(name) = self.topics.keys().next().cloned() {
             self.end(cx, audiences, &name, &TopicReply::Refused(TopicRefusal::NoCourier));
         }
-    }
-
-    /// Ends all patterns, and tells their subscribers why.
-    pub(super) fn end_patterns(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        audiences: &mut Audiences,
-        refusal: &TopicRefusal,
-    ) {
-        let mut names = Vec::new();
-        for (name, topic) in self.topics.iter().filter(|(name, _)| name.is_pattern()) {
-            let notice = name.notice(&TopicEvent::Refused(refusal.clone().into()));
-            for serial in topic.given.iter().copied() {
-                cx.send(&ProcessId { serial, ..cx.me() }.into(), notice.clone());
-            }
-            names.push(name.clone());
-        }
-        let reply = TopicReply::Refused(refusal.clone());
-        names.iter().for_each(|name| self.end(cx, audiences, name, &reply));
     }
 
     /// Handles the monitor `by`. The exit of a subscriber ends its subscriptions, and that of a

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::{EVENT_MARK, MESSAGE, TopicEvent};
-use crate::types::read_whole;
+use crate::types::{ReadError, read_whole};
 
 /// A publication as the subscriber of a [pattern](super#patterns) gets it. The topics that match may have
 /// different types, so it is not decoded.
@@ -38,8 +38,8 @@ impl TopicMessage {
         core::str::from_utf8(&self.bytes[..self.name_len]).unwrap_or("\u{FFFD}")
     }
 
-    /// The message as postcard has encoded it. If a `Vec<u8>` or `Bytes` was published, that begins with its
-    /// length, and `decode::<&[u8]>()` borrows the bytes alone.
+    /// The message as postcard has encoded it, with its [trailer](crate::types::write_checked). If a `Vec<u8>` or
+    /// `Bytes` was published, that begins with its length, and `decode::<&[u8]>()` borrows the bytes alone.
     #[inline]
     #[must_use]
     pub fn payload(&self) -> &[u8] {
@@ -49,10 +49,10 @@ impl TopicMessage {
     /// Decodes the message.
     ///
     /// # Errors
-    /// It does not decode as `T`, or has bytes left over.
+    /// It does not decode as `T`, or was written as another type.
     #[inline]
-    pub fn decode<'a, T: Deserialize<'a>>(&'a self) -> Result<T, postcard::Error> {
-        read_whole(self.payload())
+    pub fn decode<'a, T: Deserialize<'a>>(&'a self) -> Result<T, ReadError> {
+        Ok(read_whole(self.payload())?)
     }
 }
 

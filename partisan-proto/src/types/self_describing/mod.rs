@@ -33,8 +33,7 @@ use name::name_of_value;
 use nesting::check_nesting;
 use reader::Input;
 
-/// The mark that begins self-described CBOR (RFC 8949, section 3.4.6). No UTF-8 text begins with it.
-const MARK: [u8; 3] = [0xD9, 0xD9, 0xF7];
+use super::serialized::CBOR_MARK as MARK;
 
 /// The maximum nesting depth of arrays and maps in a message, including the array around the name
 /// and the value. A peer could otherwise overflow the reader's stack.

@@ -98,7 +98,7 @@ impl Recording {
         &mut self,
         at: Duration,
         call: ReplyTo,
-        outcome: Result<&Bytes, &CallError>,
+        outcome: &Result<Bytes, CallError>,
     ) {
         let open = self.calls.open.get(&call);
         let is_local = open.is_some_and(|open| open.node == call.node);

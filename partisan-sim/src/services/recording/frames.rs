@@ -52,11 +52,8 @@ impl Recording {
                 self.calls.on_request(call, (to, server), &payload)
             }
             Frame::Reply { header, payload } if !frame.is_go_away() => {
-                let mut header = header.clone();
-                let mut payload = payload.clone();
-                header.take_fingerprint(&mut payload);
                 let call = ReplyTo { node: to, birth: header.birth, request: header.request };
-                self.calls.on_reply(call, header.failure.as_ref().map_or(Ok(&payload), Err))
+                self.calls.on_reply(call, header.failure.as_ref().map_or(Ok(payload), Err))
             }
             Frame::Broadcast(message) => {
                 message.unbatch().map(|message| self.read_broadcast(from, &message)).collect()

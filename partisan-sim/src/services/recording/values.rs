@@ -2,6 +2,7 @@
 
 use std::panic::catch_unwind;
 
+use partisan_proto::internals::types::without_trailer;
 use partisan_proto::processes::description::{Decoder, Meaning, MessageKind};
 
 use crate::picture::sequence::Category;
@@ -28,8 +29,9 @@ struct Value {
     kind: MessageKind,
     /// The receiver's name, which is matched against the prefixes in [`Types`].
     receiver: String,
-    /// The encoded value, truncated if it is too long.
+    /// The payload, truncated if it is too long.
     bytes: Vec<u8>,
+    /// The length of the value, without its trailer.
     length: usize,
     decoder: Option<Decoder>,
 }
@@ -51,12 +53,11 @@ impl Content {
             _ => ("send to", Category::Message),
         };
         let receiver = meaning.subject.unwrap_or(receiver).to_owned();
-        let stored_bytes =
-            if value.len() > MAX_VALUE_BYTES { &value[..MAX_SHOWN_BYTES] } else { value };
+        let length = without_trailer(value).len();
+        let stored_bytes = if length > MAX_VALUE_BYTES { &value[..MAX_SHOWN_BYTES] } else { value };
         let content = Self::from_label(category, format!("{verb} {receiver}"))
             .mark_library_if(meaning.is_library);
-        let value =
-            Value { kind, receiver, bytes: stored_bytes.to_vec(), length: value.len(), decoder };
+        let value = Value { kind, receiver, bytes: stored_bytes.to_vec(), length, decoder };
         Self { value: Some(value), ..content }
     }
 
@@ -132,7 +133,7 @@ pub(super) fn show_bytes(bytes: &[u8]) -> String {
 impl Value {
     fn decoded(&self, types: &Types) -> Option<String> {
         let mut decoders = self.decoder.into_iter().chain(types.of(self.kind, &self.receiver));
-        let bytes = (self.bytes.len() == self.length).then_some(&self.bytes[..])?;
+        let bytes = (self.bytes.len() >= self.length).then_some(&self.bytes[..])?;
         // Catch panics, so that a faulty `Debug` implementation cannot destroy the report.
         decoders.find_map(|decoder| catch_unwind(|| decoder.decode(bytes)).ok().flatten())
     }

@@ -130,6 +130,9 @@ async fn start<A: DeserializeOwned>(
         let expected = type_name::<A>();
         ExitReason::from_text(&format!("the task takes `{expected}`; pass that to `start_child`"))
     })?;
-    request.reply(&Started::Running).await.map_err(|_| ExitReason::Shutdown)?;
+    request
+        .reply_bytes(write_whole(&Started::Running).unwrap_or_default())
+        .await
+        .map_err(|_| ExitReason::Shutdown)?;
     Ok(args)
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::interface::Lane;
 use partisan_proto::internals::services::nested_request;
-use partisan_proto::internals::types::Encoded;
 use partisan_proto::processes::behaviour::{
     Caller, Messages, Protocol, ServerRef, StateBytes, Status, SystemRequest, Term,
 };
@@ -22,7 +21,9 @@ use serde::de::DeserializeOwned;
 
 use super::StopError;
 use crate::api::Node;
-use crate::api::calls::{CallOptions, Method, RequestError, RequestHandle, decoded, reply_of};
+use crate::api::calls::{
+    CallOptions, Method, RequestError, RequestHandle, as_bytes, decoded, reply_of,
+};
 use crate::api::process::Process;
 use crate::api::sending::SendOptions;
 use crate::driver::calls::PendingCall;
@@ -97,13 +98,9 @@ impl Process {
         server: &ServerHandle<P>,
         call: &P::Call,
     ) -> Result<P::Reply, RequestError> {
-        let payload = ServerRef::<P>::encode_call(call).map_err(RequestError::Encode)?;
+        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
         let target = server.reference().target().clone();
-        let from = (self.node(), self.state());
-        RequestHandle::send(from, target.into(), payload, server.options(), decoded)
-            .await?
-            .answer()
-            .await
+        decoded(self.call_bytes(target, payload, server.options()).await?)
     }
 }
 
@@ -230,7 +227,7 @@ impl<P: Protocol> ServerHandle<P> {
         options: CallOptions,
     ) -> Result<P::Reply, RequestError> {
         poll_fn(poll_debt).await;
-        let payload = ServerRef::<P>::encode_call(call).map_err(RequestError::Encode)?;
+        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
         let driver = &self.node.driver;
         let target = self.server.target();
 
@@ -264,7 +261,7 @@ impl<P: Protocol> ServerHandle<P> {
         call: &P::Call,
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<P::Reply>, RequestError> {
-        let payload = ServerRef::<P>::encode_call(call).map_err(RequestError::Encode)?;
+        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
         self.send_call(payload, options.into().or_lane(self.server.routed_lane())).await
     }
 
@@ -274,15 +271,15 @@ impl<P: Protocol> ServerHandle<P> {
         call: &P::Call,
         options: CallOptions,
     ) -> Result<P::Reply, RequestError> {
-        let payload = ServerRef::<P>::encode_call(call).map_err(RequestError::Encode)?;
-        let payload = Encoded { bytes: nested_request(&payload.bytes), ..payload };
+        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
+        let payload = nested_request(&payload);
         let target = self.server.target();
         decoded(call_in_order(&self.node, target, self.mailbox(), payload, options).await?)
     }
 
     async fn send_call<R: DeserializeOwned>(
         &self,
-        payload: Encoded,
+        payload: Bytes,
         options: CallOptions,
     ) -> Result<RequestHandle<R>, RequestError> {
         let mailbox = self.mailbox();
@@ -435,7 +432,7 @@ impl<P: Protocol> ServerHandle<P> {
         options: CallOptions,
     ) -> Result<R, RequestError> {
         let payload = request.write().map_err(RequestError::Encode)?;
-        self.send_call(payload.into(), options).await?.answer().await
+        self.send_call(payload, options).await?.answer().await
     }
 
     /// Makes the server handle only system requests until [`ServerHandle::resume`]
@@ -508,9 +505,8 @@ impl Node {
     /// [`RequestError::Encode`]; [`RequestError::Stopped`] when the node has stopped. It is not an
     /// error when the caller does not exist any more.
     pub async fn answer<R: Term>(&self, caller: Caller<R>, reply: &R) -> Result<(), RequestError> {
-        let reply = Encoded::write(reply).map_err(RequestError::Encode)?;
-        self.budget.spend().await;
-        Ok(self.driver.reply(self.order.sender(), caller.reply_to(), Ok(reply)).await?)
+        let reply = Caller::write(reply).map_err(RequestError::Encode)?;
+        self.reply(caller.reply_to(), Ok(reply)).await
     }
 }
 
@@ -534,12 +530,12 @@ fn call_in_order<'a>(
     node: &'a Node,
     server: &'a Target,
     mailbox: Option<Cow<'a, Arc<MailboxQueue>>>,
-    payload: Encoded,
+    payload: Bytes,
     options: CallOptions,
-) -> Boxed<'a, Result<Encoded, RequestError>> {
+) -> Boxed<'a, Result<Bytes, RequestError>> {
     Boxed::new(async move {
         let to = (|| server.clone().into(), mailbox.as_deref());
         let from = (node, &node.driver.own);
-        RequestHandle::send_resolved(from, to, payload, options, Ok).await?.answer().await
+        RequestHandle::send_resolved(from, to, payload, options, as_bytes).await?.answer().await
     })
 }

@@ -312,10 +312,7 @@ async fn request_start(
 ) -> Result<Started, RequestError> {
     let request = SystemRequest::Start.write().map_err(RequestError::Encode)?;
     let options = CallOptions { timeout, ..CallOptions::default() };
-    RequestHandle::send(from, process.into(), request.into(), options, decoded)
-        .await?
-        .answer()
-        .await
+    RequestHandle::send(from, process.into(), request, options, decoded).await?.answer().await
 }
 
 fn to_start_error(node: &Node, error: NodeError) -> ServerStartError {

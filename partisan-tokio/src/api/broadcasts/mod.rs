@@ -13,7 +13,7 @@ use bytes::Bytes;
 use partisan_proto::config::StoreConfig;
 use partisan_proto::interface::{ExchangeInfo, ExchangeSelector};
 use partisan_proto::messaging::broadcast::BroadcastTree;
-use partisan_proto::types::{HandlerId, MessageId, write_whole};
+use partisan_proto::types::{HandlerId, MessageId, write_checked};
 use partisan_proto::{Answer, Command, CommandError};
 use serde::Serialize;
 
@@ -63,7 +63,7 @@ impl Node {
         handler: &str,
         message: &T,
     ) -> Result<MessageId, SendError> {
-        let payload = write_whole(message).map_err(SendError::Encode)?;
+        let payload = write_checked(message).map_err(SendError::Encode)?;
         self.broadcast_bytes(handler, Bytes::new(), payload).await
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use partisan_proto::NodeId;
 use partisan_proto::interface::{ExchangeResult, Fetched};
 use partisan_proto::internals::types::read_exact;
-use partisan_proto::types::{MessageId, read_whole, write_whole};
+use partisan_proto::types::{MessageId, NotRead, read_whole, write_checked, write_whole};
 use partisan_proto::wire::BroadcastMessage;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -89,7 +89,7 @@ impl Node {
         V: Serialize + ?Sized + Sync,
     {
         let key = write_whole(key).map_err(SendError::Encode)?;
-        let payload = write_whole(value).map_err(SendError::Encode)?;
+        let payload = write_checked(value).map_err(SendError::Encode)?;
         self.broadcast_bytes(handler, key, payload).await
     }
 }
@@ -100,7 +100,7 @@ impl<S: BroadcastStore> BroadcastHandler for Typed<S> {
     /// A write that fails to decode counts as a store failure, not as an invalid message, because
     /// upgraded nodes further down the broadcast tree may understand it.
     async fn merge(&mut self, message: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
-        let undecodable = |error| format!("the broadcast does not decode: {error}");
+        let undecodable = |error| format!("the broadcast does not decode: {}", NotRead(&error));
         let key = read_exact(&message.key).map_err(undecodable)?;
         let value = read_whole(&message.payload).map_err(undecodable)?;
         self.0.merge(key, value).await
@@ -113,7 +113,7 @@ impl<S: BroadcastStore> BroadcastHandler for Typed<S> {
 
     async fn fetch(&mut self, _: MessageId, key: Bytes) -> Fetched {
         let Ok(key) = read_exact(&key) else { return Fetched::Missing };
-        let payload = self.0.fetch(key).await.and_then(|value| write_whole(&value).ok());
+        let payload = self.0.fetch(key).await.and_then(|value| write_checked(&value).ok());
         payload.map_or(Fetched::Missing, Fetched::Found)
     }
 

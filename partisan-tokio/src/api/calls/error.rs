@@ -70,7 +70,8 @@ impl RequestError {
         }
     }
 
-    /// The error that a function returned, if it returned one and it is an `E`.
+    /// The error that a function returned, if it returned one and it is an `E`. An integer literal needs its type
+    /// here too: `Err(404)` is an `i32`, and no `u32`.
     #[must_use]
     pub fn thrown<E: DeserializeOwned>(&self) -> Option<E> {
         match self.failure()? {

@@ -17,8 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::driver::host::Sender;
 use partisan_proto::interface::{Lane, Server};
-use partisan_proto::internals::types::Encoded;
-use partisan_proto::types::Target;
+use partisan_proto::types::{Target, write_checked};
 use partisan_proto::{ChannelId, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -159,24 +158,21 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<Bytes, RequestError> {
         let server = server.into();
-        let span = self.client_span(&server);
-        let call = self.call_untraced(server, request.into(), options.into());
-        let reply = match span {
-            Some(span) => span.run(call, RequestError::class, None).await,
-            None => call.await,
-        };
-        as_bytes(reply?)
+        if let Some(span) = self.client_span(&server) {
+            let call = self.call_untraced(server, request, options.into());
+            return span.run(call, RequestError::class, None).await;
+        }
+        self.call_untraced(server, request, options.into()).await
     }
 
     /// Like [`Node::call_bytes`], but opens no tracing span. The library's own calls use this.
     pub(crate) async fn call_untraced(
         &self,
         server: Server,
-        request: Encoded,
+        request: Bytes,
         options: CallOptions,
-    ) -> Result<Encoded, RequestError> {
-        let from = (self, &self.driver.own);
-        RequestHandle::send(from, server, request, options, Ok).await?.answer().await
+    ) -> Result<Bytes, RequestError> {
+        self.send_request_bytes(server, request, options).await?.answer().await
     }
 
     fn client_span(&self, server: &Server) -> Option<ClientSpan> {
@@ -219,7 +215,7 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<Bytes>, RequestError> {
         let from = (self, &self.driver.own);
-        RequestHandle::send(from, server.into(), request.into(), options.into(), as_bytes).await
+        RequestHandle::send(from, server.into(), request, options.into(), as_bytes).await
     }
 
     /// Sends all requests, then waits for each reply. Returns the results in the order of
@@ -230,7 +226,7 @@ impl Node {
         request: &T,
         options: CallOptions,
     ) -> Vec<(NodeId, Result<R, RequestError>)> {
-        let payload = Encoded::write(request);
+        let payload = write_checked(request);
         let mut pending = Vec::with_capacity(servers.len());
         for server in servers {
             let node = server.node();

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::interface::{Call, Server};
-use partisan_proto::internals::types::Encoded;
 use partisan_proto::types::{CallError, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -26,7 +25,7 @@ use crate::driver::processes::ProcessState;
 #[must_use = "dropping it cancels the request"]
 pub struct RequestHandle<R> {
     call: PendingCall<'static>,
-    read: fn(Encoded) -> Result<R, RequestError>,
+    read: fn(Bytes) -> Result<R, RequestError>,
 }
 
 impl<R: DeserializeOwned> RequestHandle<R> {
@@ -40,7 +39,7 @@ impl<R: DeserializeOwned> RequestHandle<R> {
         let server = server.into();
         let options = options.into();
         from.0.budget.spend().await;
-        let payload = Encoded::write(request).map_err(RequestError::Encode)?;
+        let payload = server.write_request(request).map_err(RequestError::Encode)?;
         Self::send(from, server, payload, options, decoded).await
     }
 }
@@ -50,9 +49,9 @@ impl<R> RequestHandle<R> {
     pub(crate) async fn send(
         (node, caller): (&Node, &Arc<ProcessState>),
         server: Server,
-        payload: Encoded,
+        payload: Bytes,
         options: CallOptions,
-        read: fn(Encoded) -> Result<R, RequestError>,
+        read: fn(Bytes) -> Result<R, RequestError>,
     ) -> Result<Self, RequestError> {
         let mailbox = match &server {
             Server::Process(target) if target.node() == node.id => {
@@ -69,9 +68,9 @@ impl<R> RequestHandle<R> {
     pub(crate) async fn send_resolved(
         (node, caller): (&Node, &Arc<ProcessState>),
         (server, mailbox): (impl FnOnce() -> Server, Option<&Arc<MailboxQueue>>),
-        payload: Encoded,
+        payload: Bytes,
         options: CallOptions,
-        read: fn(Encoded) -> Result<R, RequestError>,
+        read: fn(Bytes) -> Result<R, RequestError>,
     ) -> Result<Self, RequestError> {
         node.budget.spend().await;
         // Wait for queued operations, so that the call does not overtake them.
@@ -89,9 +88,7 @@ impl<R> RequestHandle<R> {
             Some(server) => PendingCall::local(Cow::Owned(driver), owner, server, payload, timeout),
             None => {
                 let request = RequestId { owner, number: caller.number() };
-                let Encoded { bytes: payload, fingerprint } = payload;
-                let call =
-                    (Call { request, server: server(), payload, timeout, lane }, fingerprint);
+                let call = Call { request, server: server(), payload, timeout, lane };
                 let is_cast = false;
                 PendingCall::any(driver, &node.order, call, is_cast).await
             }
@@ -146,14 +143,14 @@ impl<R> RequestHandle<R> {
 
 /// Extracts the reply from a call's outcome. `outcome` is `None` if it was already returned.
 #[inline]
-pub(crate) fn reply_of(outcome: Option<Outcome>) -> Result<Encoded, RequestError> {
+pub(crate) fn reply_of(outcome: Option<Outcome>) -> Result<Bytes, RequestError> {
     Ok(outcome.ok_or(RequestError::Taken)???)
 }
 
-pub(crate) fn decoded<R: DeserializeOwned>(reply: Encoded) -> Result<R, RequestError> {
-    reply.read().map_err(RequestError::Decode)
+pub(crate) fn decoded<R: DeserializeOwned>(bytes: Bytes) -> Result<R, RequestError> {
+    partisan_proto::types::read_whole(&bytes).map_err(RequestError::Decode)
 }
 
-pub(crate) fn as_bytes(reply: Encoded) -> Result<Bytes, RequestError> {
-    Ok(reply.bytes)
+pub(crate) const fn as_bytes(bytes: Bytes) -> Result<Bytes, RequestError> {
+    Ok(bytes)
 }

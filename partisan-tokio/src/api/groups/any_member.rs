@@ -4,8 +4,8 @@ use std::any::type_name;
 use std::fmt;
 use std::time::Duration;
 
+use bytes::Bytes;
 use partisan_proto::internals::services::AnyCall;
-use partisan_proto::internals::types::Encoded;
 use partisan_proto::processes::behaviour::Protocol;
 use partisan_proto::processes::client;
 use partisan_proto::types::CallError;
@@ -172,7 +172,7 @@ impl<P: Protocol> AnyMember<P> {
 
 impl Node {
     /// Makes the calls that `call` asks for, until it has an outcome.
-    async fn call_any(&self, mut call: AnyCall) -> Result<Encoded, RequestError> {
+    async fn call_any(&self, mut call: AnyCall) -> Result<Bytes, RequestError> {
         let has_peer = || self.driver.published.load().routes.peers().next().is_some();
         call.count_in(&self.driver.services.open_calls);
         loop {
@@ -187,17 +187,15 @@ impl Node {
                 call.choose_in(&mut server);
             }
 
-            let (server, bytes, timeout) = call.write(self.id)?;
-            let payload = Encoded { bytes, fingerprint: call.fingerprint() };
+            let (server, payload, timeout) = call.write(self.id)?;
             let options = CallOptions::from(timeout).or_lane(call.lane());
-            let reply = self.call_untraced(server.into(), payload, options).await;
-            let (answer, fingerprint) = match reply {
-                Ok(reply) => (Ok(reply.bytes), reply.fingerprint),
-                Err(RequestError::Call(error)) => (Err(error), None),
+            let answer = match self.call_untraced(server.into(), payload, options).await {
+                Ok(reply) => Ok(reply),
+                Err(RequestError::Call(error)) => Err(error),
                 Err(error) => return Err(error),
             };
             if let Some(outcome) = call.on_answer(answer) {
-                return Ok(Encoded { bytes: outcome?, fingerprint });
+                return Ok(outcome?);
             }
         }
     }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use partisan_proto::driver::services::Recipient;
 use partisan_proto::internals::services::{Fanout, OFFER_PATIENCE, RECHECK};
 use partisan_proto::processes::groups::SendOutcome;
-use partisan_proto::types::{CallError, write_whole};
+use partisan_proto::types::{CallError, write_checked};
 use partisan_proto::wire::Destination;
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
@@ -111,7 +111,7 @@ impl Group {
         options: &SendOptions,
     ) -> Result<Bytes, SendError> {
         self.pubsub.check_fan_out(options.channel_id())?;
-        write_whole(message).map_err(SendError::Encode)
+        write_checked(message).map_err(SendError::Encode)
     }
 
     async fn send_to_fake(&self, fake: &Fake, payload: Bytes) -> Result<SendOutcome, GroupError> {

@@ -214,7 +214,6 @@ pub(crate) fn actor_task(
     runner.share_exit_flag(Arc::clone(process.state()) as _);
     runner.promise_wakeups();
     runner.share_callers(Arc::clone(&process.node().driver) as _);
-    runner.share_answers(Arc::clone(process.state()) as _);
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
     let mailbox = Arc::clone(&process.state().mailbox);
     runner.observe(Box::new(ActorObserver::new(Arc::clone(driver), mailbox)));

@@ -10,7 +10,6 @@ use futures_util::future::BoxFuture;
 use partisan_proto::driver::host::Sender;
 use partisan_proto::interface::{self, Broadcast, Lane, ProcessAct};
 use partisan_proto::internals::host::{Attempt, EffectDriver, Obstacle, Output, Place, caught};
-use partisan_proto::internals::types::Encoded;
 use partisan_proto::processes::behaviour::Report;
 use partisan_proto::processes::{Actor, Effect};
 use partisan_proto::types::{RequestId, Serial};
@@ -133,10 +132,8 @@ impl EffectDriver for Performer<'_> {
     #[inline]
     fn act(&mut self, act: ProcessAct) {
         let process = &self.actor.process;
-        let fingerprint = self.actor.runner.take_fingerprint(&act);
         if let ProcessAct::Reply { reply_to, result } = act {
             // A reply needs no event loop.
-            let result = result.map(|bytes| Encoded { bytes, fingerprint });
             return process.node().driver.reply_now(reply_to, result);
         }
 
@@ -149,10 +146,7 @@ impl EffectDriver for Performer<'_> {
         let (number, payload) = expected_signal(&act);
         // Errors are ignored: they only mean that the process has exited or the node has stopped.
         if let Some(number) = number {
-            _ = match fingerprint {
-                Some(fingerprint) => process.state().expect_call(number, fingerprint),
-                None => process.state().expect(number),
-            };
+            _ = process.state().expect(number);
         }
 
         if let Some(event_loop) = &mut self.event_loop {

@@ -14,7 +14,7 @@ use partisan_proto::internals::call::Serving;
 use partisan_proto::internals::host::SignalIndex;
 use partisan_proto::internals::mailbox::Revoked;
 use partisan_proto::processes::Actor;
-use partisan_proto::types::{Failure, Target, TimerId, write_whole};
+use partisan_proto::types::{Failure, Target, TimerId, write_checked};
 use partisan_proto::{Answer, Command, ExitReason, NodeId, ProcessId, ProcessName, Signal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -136,20 +136,17 @@ impl Process {
     fn next_wanted(&mut self) -> Option<Input> {
         loop {
             let skipped = self.skipped_inputs.remove(0, &self.state.mailbox);
-            let mut input = skipped.or_else(|| self.next_input())?;
-            if self.should_deliver(&mut input) {
+            let input = skipped.or_else(|| self.next_input())?;
+            if self.should_deliver(&input) {
                 return Some(input);
             }
         }
     }
 
     #[inline]
-    fn should_deliver(&self, input: &mut Input) -> bool {
+    fn should_deliver(&self, input: &Input) -> bool {
         let Input::Request(request) = input else { return !self.is_revoked_input(input) };
-        let (begins, metadata) =
-            self.node.driver.begins(request.reply_to, self.state.id.serial, self.serving);
-        request.set_fingerprint(metadata.fingerprint);
-        begins
+        self.node.driver.begins(request.reply_to, self.state.id.serial, self.serving).0
     }
 
     #[inline]
@@ -317,17 +314,17 @@ impl Process {
             .position(|input| !self.is_revoked_input(input) && wanted(input))
         {
             *tested += offset;
-            if let Some(mut input) = self.skipped_inputs.remove(*tested, &self.state.mailbox)
-                && self.should_deliver(&mut input)
+            if let Some(input) = self.skipped_inputs.remove(*tested, &self.state.mailbox)
+                && self.should_deliver(&input)
             {
                 return Some(input);
             }
         }
 
-        while let Some(mut input) = self.next_input() {
+        while let Some(input) = self.next_input() {
             if !wanted(&input) {
                 self.skipped_inputs.push(input, &self.state.mailbox);
-            } else if self.should_deliver(&mut input) {
+            } else if self.should_deliver(&input) {
                 return Some(input);
             }
         }
@@ -624,7 +621,7 @@ impl Process {
         message: &T,
     ) -> Result<u64, SendError> {
         let target = target.into();
-        let payload = write_whole(message);
+        let payload = write_checked(message);
         let payload = payload.map_err(SendError::Encode)?;
         let at = self.node.driver.clock_at(at.into()).ok_or(SendError::TooFar)?;
         let later = |number| ProcessAct::SendAt { number, at, target, payload };
@@ -708,7 +705,7 @@ impl Process {
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<Bytes>, RequestError> {
         let from = (&self.node, &self.state);
-        RequestHandle::send(from, server.into(), request.into(), options.into(), as_bytes).await
+        RequestHandle::send(from, server.into(), request, options.into(), as_bytes).await
     }
 
     /// Spawns a process and atomically links it to this one (`spawn_link/1`). If the future is

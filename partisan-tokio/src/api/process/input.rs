@@ -1,5 +1,6 @@
 //! What a process receives.
 
+use std::any::type_name;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::Signal;
 use partisan_proto::internals::call::SharedCallers;
-use partisan_proto::internals::types::{Encoded, Fingerprint};
-use partisan_proto::types::{Failure, ReplyTo, TraceParent};
+use partisan_proto::types::{Failure, ReadError, ReplyTo, TraceParent, read_whole, write_checked};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -57,8 +57,6 @@ pub struct Request {
     driver: Arc<Driver>,
     /// The process that received the request.
     receiver: Sender,
-    /// With the address and the length of the payload that it describes, because a program may replace that.
-    fingerprint: Option<(Fingerprint, (usize, usize))>,
 }
 
 impl Request {
@@ -66,26 +64,21 @@ impl Request {
     pub(crate) fn new(reply_to: ReplyTo, payload: Bytes, receiver: &Node) -> Self {
         let driver = Arc::clone(&receiver.driver);
         let receiver = receiver.order.sender().clone();
-        Self { reply_to, payload, driver, receiver, fingerprint: None }
-    }
-
-    pub(crate) fn set_fingerprint(&mut self, fingerprint: Option<Fingerprint>) {
-        self.fingerprint = fingerprint.map(|it| (it, self.payload_location()));
-    }
-
-    fn payload_location(&self) -> (usize, usize) {
-        (self.payload.as_ptr().addr(), self.payload.len())
+        Self { reply_to, payload, driver, receiver }
     }
 
     /// Decodes a request that [`Node::call`](crate::Node::call) sent.
     ///
     /// # Errors
     /// When the payload is not a valid `T` in the postcard format, or was written as another type.
-    /// [`NotRead`](partisan_proto::types::NotRead) displays the likely cause.
-    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, postcard::Error> {
-        let written = self.fingerprint.filter(|(_, location)| *location == self.payload_location());
-        Fingerprint::read(written.map(|(fingerprint, _)| fingerprint), &self.payload)
-            .inspect_err(|error| self.driver.on_request_not_read(error, std::any::type_name::<T>()))
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, ReadError> {
+        read_whole(&self.payload).map_err(ReadError::from).inspect_err(|error| {
+            self.driver.counters.refused_types.log(
+                "a request does not decode",
+                error,
+                type_name::<T>(),
+            );
+        })
     }
 
     /// The time until the caller's timeout, or zero if it no longer waits. `None` for a call
@@ -108,8 +101,8 @@ impl Request {
     /// [`RequestError::Encode`]; [`RequestError::Stopped`] when the node has stopped. It is not an
     /// error when the caller does not exist any more.
     pub async fn reply<R: Serialize + ?Sized>(self, answer: &R) -> Result<(), RequestError> {
-        let answer = Encoded::write(answer).map_err(RequestError::Encode)?;
-        Ok(self.driver.reply(&self.receiver, self.reply_to, Ok(answer)).await?)
+        let payload = write_checked(answer).map_err(RequestError::Encode)?;
+        self.reply_bytes(payload).await
     }
 
     /// Sends raw bytes as the reply.
@@ -117,7 +110,7 @@ impl Request {
     /// # Errors
     /// [`RequestError::Stopped`] when the node has stopped.
     pub async fn reply_bytes(self, answer: Bytes) -> Result<(), RequestError> {
-        Ok(self.driver.reply(&self.receiver, self.reply_to, Ok(answer.into())).await?)
+        Ok(self.driver.reply(&self.receiver, self.reply_to, Ok(answer)).await?)
     }
 
     /// Replies with a failure.

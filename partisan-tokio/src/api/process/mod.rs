@@ -391,7 +391,7 @@ impl Node {
         result: Result<Bytes, Failure>,
     ) -> Result<(), RequestError> {
         self.budget.spend().await;
-        Ok(self.driver.reply(self.order.sender(), reply_to, result.map(Into::into)).await?)
+        Ok(self.driver.reply(self.order.sender(), reply_to, result).await?)
     }
 }
 

@@ -19,7 +19,7 @@ use partisan_proto::processes::streams::{
     Arrival, IncomingStream, Receipt, StreamWindow, opening_header,
 };
 use partisan_proto::processes::{self, Actor, ActorContext};
-use partisan_proto::types::{Failure, ReplyTo, read_whole};
+use partisan_proto::types::{Failure, ReadError, ReplyTo, read_whole};
 use partisan_proto::{ExitReason, ProcessId, ProcessName};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufRead, AsyncRead, ReadBuf};
@@ -215,9 +215,9 @@ impl StreamReader {
     /// Decodes the header with which the sender opened the stream.
     ///
     /// # Errors
-    /// When the header is not a valid `T` in the postcard format.
-    pub fn header<T: DeserializeOwned>(&self) -> Result<T, postcard::Error> {
-        read_whole(&self.header)
+    /// When the header is not a valid `T`, or was written as another type.
+    pub fn header<T: DeserializeOwned>(&self) -> Result<T, ReadError> {
+        Ok(read_whole(&self.header)?)
     }
 
     /// The process that sends the stream. Its node is verified, so a peer cannot forge it.

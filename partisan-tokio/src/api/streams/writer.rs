@@ -16,7 +16,7 @@ use partisan_proto::internals::streams::ChunkQueue;
 use partisan_proto::processes::description::Description;
 use partisan_proto::processes::streams::{OutgoingStream, Piece, PiecePool, Progress};
 use partisan_proto::processes::{self, Actor, ActorContext};
-use partisan_proto::types::{Target, write_whole};
+use partisan_proto::types::{Target, write_checked};
 use serde::Serialize;
 use tokio::io::AsyncWrite;
 use tokio::sync::{mpsc, oneshot};
@@ -153,7 +153,7 @@ impl Node {
         header: &H,
         options: impl Into<CallOptions>,
     ) -> Result<StreamWriter, StreamError> {
-        let header = write_whole(header).map_err(StreamError::Header)?;
+        let header = write_checked(header).map_err(StreamError::Header)?;
         let options = options.into();
         let (timeout, lane) = (options.timeout, options.lane());
         let (chunks, source) = mpsc::channel(MAX_QUEUED_CHUNKS);

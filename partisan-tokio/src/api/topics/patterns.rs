@@ -67,8 +67,7 @@ impl Pattern {
     /// This method is cancel safe. If the future is dropped, no subscription is left behind.
     ///
     /// # Errors
-    /// [`TopicError`], with [`TopicRefusal::OldNode`](crate::messaging::TopicRefusal::OldNode) while a node of
-    /// 0.1.12 uses topics.
+    /// [`TopicError`].
     pub async fn subscribe(&self) -> Result<PatternSubscriber, TopicError> {
         self.subscribe_with(WhenFull::Miss, SpawnOptions::default()).await
     }
@@ -114,8 +113,8 @@ impl PatternSubscriber {
         self.0.id
     }
 
-    /// Receives the next event. Returns `None` once the subscription has ended: because the node or
-    /// its topic server stopped, or after [`TopicEvent::Refused`].
+    /// Receives the next event. Returns `None` once the subscription has ended because the node or
+    /// its topic server stopped.
     ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no event is lost.

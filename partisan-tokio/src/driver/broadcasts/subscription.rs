@@ -15,7 +15,7 @@ use partisan_proto::config::BroadcastConfig;
 use partisan_proto::driver::mailbox::{Load, Subscription};
 use partisan_proto::driver::queues::SubscriberState;
 use partisan_proto::internals::types::ordered::OrderedMap;
-use partisan_proto::types::{HandlerId, HandlerName, MessageId};
+use partisan_proto::types::{HandlerId, HandlerName, MessageId, ReadError};
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{Instant, NodeId};
 use serde::de::DeserializeOwned;
@@ -99,9 +99,9 @@ impl ReceivedBroadcast {
     /// Decodes a message that [`Node::broadcast`](crate::Node::broadcast) sent.
     ///
     /// # Errors
-    /// When the payload is not a valid `T` in the postcard format.
-    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, postcard::Error> {
-        partisan_proto::types::read_whole(&self.0.payload)
+    /// When the payload is not a valid `T`, or was written as another type.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, ReadError> {
+        Ok(partisan_proto::types::read_whole(&self.0.payload)?)
     }
 }
 

@@ -7,7 +7,6 @@ use partisan_proto::driver::call::{CallRoute, Deadline};
 use partisan_proto::interface::{Call, ProcessAct};
 use partisan_proto::internals::call::Calls;
 use partisan_proto::internals::driver::fast_path::is_of_call;
-use partisan_proto::internals::types::Encoded;
 use partisan_proto::types::{ConnectionId, RequestId, Serial, Ticket};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Event, ExitReason};
@@ -157,21 +156,17 @@ impl EventLoop {
             ProcessAct::Call { number, server, payload, timeout, lane } => {
                 let request = RequestId { owner, number };
                 let trace = self.driver.spans.take_saved_trace(request);
-                let Some(actor) = self.processes.state(owner) else { return };
-                let fingerprint = actor.fingerprint_of_call(number);
+                let Some(actor) = self.processes.state(owner).map(Caller::Actor) else { return };
                 if self.core.is_library_process(owner) {
                     self.driver.calls.main.table().add_library_process(owner);
                 }
                 let call = Call { request, server, payload, timeout, lane };
-                Calls(self.adapter().traced(trace).typed(fingerprint))
-                    .call(call, Caller::Actor(actor));
+                Calls(self.adapter().traced(trace)).call(call, actor);
             }
             ProcessAct::Abandon { number } => {
                 Calls(self.adapter()).abandon(RequestId { owner, number });
             }
-            ProcessAct::Reply { reply_to, result } => {
-                self.driver.reply_now(reply_to, result.map(Encoded::from))
-            }
+            ProcessAct::Reply { reply_to, result } => self.driver.reply_now(reply_to, result),
             _ => {}
         }
     }

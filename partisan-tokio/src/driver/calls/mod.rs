@@ -22,12 +22,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use partisan_proto::NodeId;
 use partisan_proto::driver::call::{CallDriver, CallRoute};
-use partisan_proto::internals::call::{
-    Calls, RequestMetadata, Serving, SharedCallers, Turn, follower_bytes,
-};
-use partisan_proto::internals::types::Encoded;
+use partisan_proto::interface::ProcessAct;
+use partisan_proto::internals::call::{Calls, Serving, SharedCallers, Turn, follower_bytes};
 use partisan_proto::internals::wire::CallFrame;
 use partisan_proto::types::{CallError, Failure, ReplyTo, Serial, TraceParent};
 use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
@@ -41,7 +40,7 @@ pub(crate) use self::spans::{ActorObserver, ClientSpan, ErrorOf, Spans, record_e
 pub(crate) use self::tables::CallTables;
 use super::Driver;
 use super::connections::{Admit, Connection, EnqueueError, Outgoing, PeerLane};
-use super::processes::{Operation, Sender, Stopped};
+use super::processes::{Sender, Stopped};
 use super::view::Published;
 use crate::types::panics::caught;
 
@@ -53,7 +52,7 @@ impl Driver {
         frame: CallFrame<'_>,
     ) -> Option<Frame> {
         // The event loop dispatches the requests for reserved functions.
-        if let CallFrame::Request(header, ..) = &frame
+        if let CallFrame::Request(header, _) = &frame
             && matches!(&header.to, ServerAt::Function(name) if name.is_reserved())
         {
             return Some(frame.into());
@@ -155,7 +154,7 @@ impl Driver {
         self: &Arc<Self>,
         sender: &Sender,
         reply_to: ReplyTo,
-        result: Result<Encoded, Failure>,
+        result: Result<Bytes, Failure>,
     ) -> Result<(), Stopped> {
         if self.has_stopped() {
             return Err(Stopped);
@@ -165,14 +164,13 @@ impl Driver {
             return Ok(());
         }
         // Boxed to keep this future small, because most replies take the fast path above.
-        let length = result.as_ref().map_or(0, |reply| reply.bytes.len());
-        let permit = Box::pin(self.operations.room(length)).await;
-        permit.in_order(sender, Operation::Reply(Box::new((reply_to, result))))
+        let permit = Box::pin(self.operations.room(result.as_ref().map_or(0, Bytes::len))).await;
+        permit.act(sender, Serial::NODE, ProcessAct::Reply { reply_to, result })
     }
 
     /// Replies immediately. The reply may overtake operations still queued for the event loop.
     #[inline]
-    pub(crate) fn reply_now(self: &Arc<Self>, reply_to: ReplyTo, result: Result<Encoded, Failure>) {
+    pub(crate) fn reply_now(self: &Arc<Self>, reply_to: ReplyTo, result: Result<Bytes, Failure>) {
         let request = reply_to.request;
         // Complete a local call through its slot if it has one, and otherwise through the table.
         let shard = self.calls.with_slot_of(&reply_to);
@@ -182,33 +180,24 @@ impl Driver {
                 reply_to,
                 result.map_err(CallError::Failed),
             ),
-            None => {
-                let fingerprint = result.as_ref().ok().and_then(|reply| reply.fingerprint);
-                let mut adapter = CallAdapter::new(self).at(&reply_to).typed(fingerprint);
-                // A reply to a peer reads the routes twice.
-                let routes = (reply_to.node != self.me).then(|| self.published.load());
-                if let Some(routes) = &routes {
-                    adapter = adapter.with(routes);
-                }
-                Calls(adapter).reply(reply_to, result.map(|reply| reply.bytes));
-            }
+            None => Calls(CallAdapter::new(self).at(&reply_to)).reply(reply_to, result),
         }
     }
 
     /// Decides whether to handle a request that a task has dequeued for `server`, and also returns
-    /// the request's metadata. A request that is shed gets an `Overloaded` reply.
+    /// the request's trace context. A request that is shed gets an `Overloaded` reply.
     #[inline]
     pub(crate) fn begins(
         self: &Arc<Self>,
         request: ReplyTo,
         server: Serial,
         serving: Serving,
-    ) -> (bool, RequestMetadata) {
-        let (turn, metadata) = self.take_request(&request, server, serving);
+    ) -> (bool, Option<TraceParent>) {
+        let (turn, trace) = self.take_request(&request, server, serving);
         if turn == Turn::Refuse {
             self.reply_now(request, Err(Failure::Overloaded));
         }
-        (matches!(turn, Turn::Begin(_)), metadata)
+        (matches!(turn, Turn::Begin(_)), trace)
     }
 
     /// Counts and logs an `rpc_cast` that its node has refused.
@@ -219,20 +208,6 @@ impl Driver {
         if self.counters.failed_casts.lock().admit(TEXT) {
             caught(|| tracing::warn!(%to, lost, "{TEXT}"));
         }
-    }
-
-    /// Logs a request that was written as another type, because postcard's error cannot say so.
-    #[cold]
-    pub(crate) fn on_request_not_read(&self, error: &postcard::Error, expected: &str) {
-        let cause = partisan_proto::types::NotRead(error);
-        if cause.is_mismatch() && self.counters.refused_types.lock().admit(expected) {
-            caught(|| tracing::warn!(expected, "a request does not decode: {cause}"));
-        }
-    }
-
-    /// The metadata of a request to a function, which never uses a slot.
-    pub(crate) fn take_metadata(&self, request: &ReplyTo) -> RequestMetadata {
-        self.table_of(request).table().take_metadata(request)
     }
 
     /// The table that holds a call, whether its caller is local or remote. Moves the call there from
@@ -250,19 +225,14 @@ impl SharedCallers for Driver {
         request: &ReplyTo,
         server: Serial,
         serving: Serving,
-    ) -> (Turn, RequestMetadata) {
+    ) -> (Turn, Option<TraceParent>) {
         let id = request.request;
         let shard = self.calls.with_slot_of(request).filter(|shard| shard.allows_slots());
-        if let Some(mut slot) = shard.and_then(|shard| shard.slot_of(id))
-            && let Some(turn) = slot.take_request(id, serving)
-        {
-            return (turn, slot.take_metadata());
+        if let Some(turn) = shard.and_then(|shard| shard.slot_of(id)?.take_request(id, serving)) {
+            return (turn, None);
         }
         let mut table = self.table_of(request).table();
-        (
-            table.take_request(request, (server, serving), || self.clock()),
-            table.take_metadata(request),
-        )
+        (table.take_request(request, (server, serving), || self.clock()), table.trace_of(request))
     }
 
     fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent> {
@@ -287,11 +257,11 @@ impl SharedCallers for Driver {
 /// Dispatches a call frame to the core's handler for it.
 fn on_frame(adapter: CallAdapter<'_>, route: CallRoute, frame: CallFrame<'_>) {
     match frame {
-        CallFrame::Request(header, _, payload) => {
+        CallFrame::Request(header, payload) => {
             Calls(adapter).on_request(route, header, payload.into_owned());
         }
-        CallFrame::Reply(header, _, payload) => {
-            Calls(adapter.of(header.call())).on_reply(route, header, payload.into_owned());
+        CallFrame::Reply(header, payload) => {
+            Calls(adapter.of(header.request)).on_reply(route, header, payload.into_owned());
         }
         CallFrame::Other(Frame::Signal(message)) => {
             if let ProcessMessage::Abandon { birth, request } = *message {

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
 use partisan_proto::driver::call::{CallDriver, Deadline};
 use partisan_proto::interface::{Call, Lane, Request, Servant, Server};
-use partisan_proto::internals::call::{Calls, RequestMetadata};
-use partisan_proto::internals::types::{Encoded, Fingerprint};
+use partisan_proto::internals::call::Calls;
 use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId, Serial, Target};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -25,14 +25,14 @@ use crate::driver::processes::{Operation, Order, Stopped};
 const MIN_COARSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reply or error of a call, or `Stopped` if the node stopped first.
-pub(crate) type Outcome = Result<Result<Encoded, CallError>, Stopped>;
+pub(crate) type Outcome = Result<Result<Bytes, CallError>, Stopped>;
 
 /// A call that a task has made. Dropping it abandons the call.
 pub(crate) struct PendingCall<'a> {
     driver: Cow<'a, Arc<Driver>>,
     request: RequestId,
     /// `None` once the outcome is taken, or is not wanted.
-    outcome: Option<oneshot::Receiver<Result<Encoded, CallError>>>,
+    outcome: Option<oneshot::Receiver<Result<Bytes, CallError>>>,
     /// The timeout is zero, so polling checks it instead of waiting for the event loop's timer.
     has_zero_timeout: bool,
 }
@@ -43,7 +43,7 @@ impl<'a> PendingCall<'a> {
         driver: Cow<'a, Arc<Driver>>,
         owner: Serial,
         (server, mailbox): (Serial, &Arc<MailboxQueue>),
-        Encoded { bytes: payload, fingerprint }: Encoded,
+        payload: Bytes,
         timeout: Option<Duration>,
     ) -> Self {
         let shard = driver.calls.of_server(server);
@@ -55,21 +55,14 @@ impl<'a> PendingCall<'a> {
         let (caller, outcome) = oneshot::channel();
 
         let trace = driver.spans.current();
-        let mut adapter = CallAdapter::new(&driver).on(shard).traced(trace).typed(fingerprint);
+        let mut adapter = CallAdapter::new(&driver).on(shard).traced(trace);
         adapter.mailbox = Some(Cow::Borrowed(mailbox));
         let servant = Servant::Process(server);
 
         // Try a slot first, which bypasses the call table. `Err` returns the caller for the table.
         let opened = match shard.allows_slots() {
             true => shard.open_slot(request, |slot| {
-                slot.open(
-                    request,
-                    server,
-                    &payload,
-                    deadline,
-                    RequestMetadata { trace, fingerprint },
-                    caller,
-                )
+                slot.open(request, server, &payload, deadline, trace, caller)
             }),
             false => Err(caller),
         };
@@ -96,14 +89,14 @@ impl<'a> PendingCall<'a> {
     pub(crate) fn remote(
         driver: &'a Arc<Driver>,
         server: &Target,
-        Encoded { bytes: payload, fingerprint }: Encoded,
+        payload: Bytes,
         timeout: Option<Duration>,
         lane: Lane,
     ) -> Self {
         let request = RequestId { owner: driver.own.id.serial, number: driver.own.number() };
         let call = Call { request, server: server.clone().into(), payload, timeout, lane };
         let (caller, outcome) = oneshot::channel();
-        Calls(CallAdapter::new(driver).traced(driver.spans.current()).typed(fingerprint))
+        Calls(CallAdapter::new(driver).traced(driver.spans.current()))
             .call(call, Caller::Task(caller));
         Self::new(Cow::Borrowed(driver), request, outcome, timeout)
     }
@@ -111,19 +104,13 @@ impl<'a> PendingCall<'a> {
     /// Makes a call to any server. This waits only for a call to a local built-in function, which
     /// needs capacity in the event loop. A cast has an outcome only if it is rejected; otherwise
     /// dropping the returned value does not cancel it.
-    pub(crate) async fn any(
-        driver: Arc<Driver>,
-        order: &Order,
-        (call, fingerprint): (Call, Option<Fingerprint>),
-        is_cast: bool,
-    ) -> Self {
+    pub(crate) async fn any(driver: Arc<Driver>, order: &Order, call: Call, is_cast: bool) -> Self {
         let request = call.request;
         let timeout = call.timeout;
         let cast_to = is_cast.then(|| call.server.clone());
         let (caller, outcome) = oneshot::channel();
 
-        let adapter =
-            || CallAdapter::new(&driver).traced(driver.spans.current()).typed(fingerprint);
+        let adapter = || CallAdapter::new(&driver).traced(driver.spans.current());
         match &call.server {
             Server::Function(node, name) if *node == driver.me && name.is_reserved() => {
                 let permit = Box::pin(driver.operations.room(call.payload.len())).await;
@@ -162,7 +149,7 @@ impl<'a> PendingCall<'a> {
     fn new(
         driver: Cow<'a, Arc<Driver>>,
         request: RequestId,
-        outcome: oneshot::Receiver<Result<Encoded, CallError>>,
+        outcome: oneshot::Receiver<Result<Bytes, CallError>>,
         timeout: Option<Duration>,
     ) -> Self {
         let has_zero_timeout = timeout.is_some_and(|timeout| timeout.is_zero());

@@ -5,17 +5,17 @@ use std::borrow::Cow;
 use std::ops::DerefMut;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use partisan_proto::driver::call::{CallDriver, CallRoute, Deadline};
 use partisan_proto::driver::queues::Share;
 use partisan_proto::interface::{Lane, Request, Servant, Server};
 use partisan_proto::internals::call::{CallTable, Calls, follower_bytes};
-use partisan_proto::internals::types::{Encoded, Fingerprint};
 use partisan_proto::internals::wire::CallFrame;
 use partisan_proto::types::{
     CallError, ConnectionId, Failure, Instance, ReplyTo, RequestId, Serial, TraceParent,
 };
 use partisan_proto::wire::{Frame, ServerAt};
-use partisan_proto::{Action, ChannelId, CommandError, Instant, NodeId};
+use partisan_proto::{Action, ChannelId, CommandError, Instant, NodeId, Signal};
 
 use super::shard::{OutcomeSender, Shard};
 use crate::driver::Driver;
@@ -52,8 +52,6 @@ pub(super) struct CallAdapter<'a> {
     pub(super) actions: Option<&'a mut Vec<Action>>,
     /// The trace context of the call that is being made.
     trace: Option<TraceParent>,
-    /// The fingerprint of the request or the reply that is being sent.
-    fingerprint: Option<Fingerprint>,
     /// The routes to use in place of the published ones.
     routes: Option<&'a Published>,
 }
@@ -68,7 +66,6 @@ impl<'a> CallAdapter<'a> {
             mailbox: None,
             actions: None,
             trace: None,
-            fingerprint: None,
             routes: None,
         }
     }
@@ -77,12 +74,6 @@ impl<'a> CallAdapter<'a> {
     #[inline]
     pub(super) fn traced(self, trace: Option<TraceParent>) -> Self {
         Self { trace, ..self }
-    }
-
-    /// Sets the fingerprint of the request or the reply.
-    #[inline]
-    pub(super) fn typed(self, fingerprint: Option<Fingerprint>) -> Self {
-        Self { fingerprint, ..self }
     }
 
     /// Uses these routes, which may not be published yet.
@@ -168,9 +159,8 @@ impl CallDriver for CallAdapter<'_> {
     }
 
     #[inline]
-    fn complete(&mut self, caller: Caller, call: ReplyTo, result: Result<Encoded, CallError>) {
-        let outcome = result.as_ref().map(|reply| &reply.bytes);
-        self.driver.machine.observe(NodeActivity::Outcome(call, outcome));
+    fn complete(&mut self, caller: Caller, call: ReplyTo, result: Result<Bytes, CallError>) {
+        self.driver.machine.observe(NodeActivity::Outcome(call, &result));
         match caller {
             // This fails if the task no longer waits for the reply.
             Caller::Task(task) => _ = task.send(result),
@@ -180,7 +170,9 @@ impl CallDriver for CallAdapter<'_> {
                     self.driver.on_cast_outcome(&server, &outcome);
                 }
             }
-            Caller::Actor(actor) => actor.answer(call.request.number, result),
+            Caller::Actor(actor) => {
+                actor.signal(Signal::Answer { number: call.request.number, result });
+            }
         }
     }
 
@@ -229,16 +221,6 @@ impl CallDriver for CallAdapter<'_> {
     #[inline]
     fn trace(&self) -> Option<TraceParent> {
         self.trace
-    }
-
-    #[inline]
-    fn fingerprint(&self) -> Option<Fingerprint> {
-        self.fingerprint
-    }
-
-    #[inline]
-    fn takes_fingerprint(&self, peer: NodeId, bytes: usize) -> bool {
-        self.published(|it| it.routes.takes_fingerprint(peer, bytes))
     }
 
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError> {

@@ -8,10 +8,10 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use bytes::Bytes;
 use parking_lot::MutexGuard;
 use partisan_proto::config::CallConfig;
 use partisan_proto::internals::call::{CallSlot, CallTable};
-use partisan_proto::internals::types::Encoded;
 use partisan_proto::types::{CallError, Instance, RequestId};
 use tokio::sync::oneshot;
 
@@ -22,7 +22,7 @@ use crate::types::sync::Mutex;
 const SLOTS: usize = 128;
 
 /// Where a task gets the outcome of its call.
-pub(super) type OutcomeSender = oneshot::Sender<Result<Encoded, CallError>>;
+pub(super) type OutcomeSender = oneshot::Sender<Result<Bytes, CallError>>;
 
 type Slot = CacheLine<Mutex<CallSlot<OutcomeSender>>>;
 
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slot_fits_into_two_cache_lines() {
-        assert_eq!(size_of::<Slot>(), 128);
+    fn a_slot_fits_into_one_cache_line() {
+        assert_eq!(size_of::<Slot>(), 64);
     }
 }

@@ -31,7 +31,7 @@ use partisan_proto::driver::mailbox::{Admission, Arrival};
 use partisan_proto::internals::driver::Usage;
 use partisan_proto::internals::mailbox::Offerers;
 use partisan_proto::internals::services::DirectDelivery;
-use partisan_proto::types::{Failure, HandlerId, ReplyTo, Serial};
+use partisan_proto::types::{Failure, HandlerId, ReadError, ReplyTo, Serial};
 use partisan_proto::wire::Destination;
 use partisan_proto::{ChannelId, NodeId, Signal};
 use serde::de::DeserializeOwned;
@@ -65,9 +65,9 @@ impl Message {
     /// Decodes a message that [`Node::send`](crate::Node::send) sent.
     ///
     /// # Errors
-    /// When the payload is not a valid `T` in the postcard format.
-    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, postcard::Error> {
-        partisan_proto::types::read_whole(&self.payload)
+    /// When the payload is not a valid `T`, or was written as another type.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, ReadError> {
+        Ok(partisan_proto::types::read_whole(&self.payload)?)
     }
 }
 

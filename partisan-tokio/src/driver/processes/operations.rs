@@ -13,9 +13,7 @@ use parking_lot::ReentrantMutex;
 use partisan_proto::driver::host;
 use partisan_proto::interface::{Call, ProcessAct};
 use partisan_proto::internals::driver::fast_path::Fence;
-use partisan_proto::internals::types::Encoded;
 use partisan_proto::types::Serial;
-use partisan_proto::types::{Failure, ReplyTo};
 use partisan_proto::{Answer, Command, CommandError, ProcessName};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -44,8 +42,6 @@ pub(crate) enum Operation {
     Unregister(ProcessName, oneshot::Sender<Result<(), NodeError>>),
     /// A task's call to a built-in function.
     Call(Box<Call>, Caller),
-    /// A task's reply that must follow earlier operations.
-    Reply(Box<(ReplyTo, Result<Encoded, Failure>)>),
     /// A step of an actor.
     Run(Job),
     /// Does nothing but wake the event loop, so that it checks for work outside its queues.

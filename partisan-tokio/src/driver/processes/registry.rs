@@ -173,11 +173,6 @@ impl EventLoop {
                 drop(reply.send(done.map_err(NodeError::from)));
             }
             Operation::Call(call, caller) => self.call(*call, caller),
-            Operation::Reply(reply) => {
-                let (reply_to, result) = *reply;
-                self.perform_all();
-                self.driver.reply_now(reply_to, result);
-            }
             Operation::Run(job) => job.0(self),
             Operation::Wake => {}
             Operation::Barrier(reply) => self.processes.barriers.push(reply),

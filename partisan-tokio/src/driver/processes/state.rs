@@ -4,10 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use partisan_proto::internals::call::SharedAnswers;
 use partisan_proto::internals::host::{Activity, ExitFlag, ProcessKind, Workload};
-use partisan_proto::internals::types::{Encoded, Fingerprint};
-use partisan_proto::types::CallError;
 use partisan_proto::types::Serial;
 use partisan_proto::{CommandError, ProcessId, Signal};
 use tokio::sync::oneshot;
@@ -63,10 +60,6 @@ impl From<Gone> for NodeError {
 enum Expected {
     InMailbox,
     Here(oneshot::Sender<Signal>),
-    /// As `InMailbox`, for an actor's call with this fingerprint.
-    Call(Fingerprint),
-    /// The reply is in the mailbox already, and has this fingerprint.
-    Answered(Fingerprint),
 }
 
 impl ProcessState {
@@ -185,18 +178,6 @@ impl ProcessState {
         self.add(number, Expected::InMailbox)
     }
 
-    /// Expects the outcome of an actor's call in the mailbox, and keeps its fingerprint for the event loop.
-    pub(crate) fn expect_call(&self, number: u64, fingerprint: Fingerprint) -> Result<(), Gone> {
-        self.add(number, Expected::Call(fingerprint))
-    }
-
-    pub(crate) fn fingerprint_of_call(&self, number: u64) -> Option<Fingerprint> {
-        match self.expected.lock().as_ref().ok()?.get(&number)? {
-            Expected::Call(fingerprint) => Some(*fingerprint),
-            _ => None,
-        }
-    }
-
     /// Routes the signal with this number to the returned receiver instead of the mailbox. The
     /// receiver fails if the process exits.
     pub(crate) fn expect_here(&self, number: u64) -> Result<oneshot::Receiver<Signal>, Gone> {
@@ -218,35 +199,18 @@ impl ProcessState {
 
     /// Like [`ProcessState::forget`], but leaves a signal that has arrived in the mailbox.
     pub(crate) fn stop_expecting(&self, number: u64) -> bool {
-        !matches!(self.remove(number), None | Some(Expected::Answered(_)))
-    }
-
-    fn remove(&self, number: u64) -> Option<Expected> {
-        self.expected.lock().as_mut().ok()?.remove(&number)
+        self.expected.lock().as_mut().is_ok_and(|expected| expected.remove(&number).is_some())
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        self.deliver(signal, None);
-    }
-
-    /// Delivers the outcome of an actor's call.
-    pub(crate) fn answer(&self, number: u64, result: Result<Encoded, CallError>) {
-        let fingerprint = result.as_ref().ok().and_then(|reply| reply.fingerprint);
-        self.deliver(Signal::Answer { number, result: result.map(|it| it.bytes) }, fingerprint);
-    }
-
-    fn deliver(&self, signal: Signal, fingerprint: Option<Fingerprint>) {
         // Hold the lock until the signal is in the mailbox, or a concurrent `forget` could miss it.
         let mut expected = self.expected.lock();
         let Ok(known) = expected.as_mut() else { return };
         match signal.number().map(|number| known.remove(&number)) {
-            None | Some(Some(Expected::InMailbox | Expected::Call(_))) => {
-                known.extend(signal.number().zip(fingerprint.map(Expected::Answered)));
-                _ = self.mailbox.push_signal(signal);
-            }
+            None | Some(Some(Expected::InMailbox)) => _ = self.mailbox.push_signal(signal),
             // The receiver may have been dropped.
             Some(Some(Expected::Here(sender))) => drop(sender.send(signal)),
-            Some(None | Some(Expected::Answered(_))) => {}
+            Some(None) => {}
         }
     }
 
@@ -276,14 +240,5 @@ impl ProcessState {
 impl ExitFlag for ProcessState {
     fn has_exited(&self) -> bool {
         self.is_gone()
-    }
-}
-
-impl SharedAnswers for ProcessState {
-    fn take_fingerprint(&self, number: u64) -> Option<Fingerprint> {
-        match self.remove(number)? {
-            Expected::Answered(fingerprint) => Some(fingerprint),
-            _ => None,
-        }
     }
 }

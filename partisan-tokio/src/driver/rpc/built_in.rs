@@ -70,6 +70,6 @@ fn overview_of(driver: &Arc<Driver>, name: &ProcessName) -> Function {
     Arc::new(move |_| {
         let driver = Arc::clone(&driver);
         let name = name.clone();
-        Box::pin(async move { driver.overview().await.write(name.as_str()).map(Into::into) })
+        Box::pin(async move { driver.overview().await.write(name.as_str()) })
     })
 }

@@ -1,5 +1,6 @@
 //! The RPC registry: the functions that other nodes can call and the processes they can spawn.
 
+use std::any::type_name;
 use std::collections::HashMap;
 use std::fmt;
 use std::pin::Pin;
@@ -10,10 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use partisan_proto::driver::call::ServerKind;
-use partisan_proto::internals::call::{CastAdmission, FunctionLimit, FunctionPermit};
+use partisan_proto::internals::call::{
+    CastAdmission, FunctionLimit, FunctionPermit, SharedCallers,
+};
 use partisan_proto::internals::host::{catch_as_failure, catch_panic};
-use partisan_proto::internals::types::{Encoded, NotWritten};
-use partisan_proto::types::{Failure, MAX_REASON, NotRead, ReasonBytes, ReplyTo, write_whole};
+use partisan_proto::internals::types::{NotWritten, without_trailer};
+use partisan_proto::types::{Failure, MAX_REASON, ReasonBytes, ReplyTo, write_checked};
 use partisan_proto::{ExitReason, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -28,6 +31,7 @@ use crate::driver::processes::spawn::Task;
 use crate::types::error::NodeError;
 use crate::types::log_limit::LogLimit;
 use crate::types::panics::{Contained, caught};
+use crate::types::refusals::Refusals;
 use crate::types::sync::Mutex;
 
 const QUEUE_FULL: &str = "this node refuses casts, because their queue for functions is full; \
@@ -36,8 +40,8 @@ const QUEUE_FULL: &str = "this node refuses casts, because their queue for funct
 type ByName<T> = HashMap<ProcessName, T, RandomState>;
 
 /// The future of a running function, which resolves to its reply.
-pub(crate) type Running = Pin<Box<dyn Future<Output = Result<Encoded, Failure>> + Send>>;
-pub(crate) type Function = Arc<dyn Fn(Encoded) -> Running + Send + Sync>;
+pub(crate) type Running = Pin<Box<dyn Future<Output = Result<Bytes, Failure>> + Send>>;
+pub(crate) type Function = Arc<dyn Fn(Bytes) -> Running + Send + Sync>;
 
 /// Builds the task of a remotely spawned process from the components of its handle.
 pub(crate) type Code =
@@ -170,7 +174,7 @@ impl Functions {
         driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
         let queued = || {
-            let origin = Origin::Queue(driver.take_metadata(&reply_to));
+            let origin = Origin::Queue(driver.trace_of(&reply_to));
             Invocation { origin, ..invocation.clone() }
         };
         let admission = self.limit.lock().admit_cast(invocation.payload.len(), queued);
@@ -178,7 +182,7 @@ impl Functions {
             CastAdmission::Run(permit) => {
                 self.runners.run(Job { invocation, permit, driver: Arc::clone(driver) });
             }
-            CastAdmission::Queued => driver.reply_now(reply_to, Ok(Encoded::default())),
+            CastAdmission::Queued => driver.reply_now(reply_to, Ok(Bytes::new())),
             CastAdmission::Refused => {
                 let function = &invocation.name;
                 if self.refusals.lock().admit(function.as_str()) {
@@ -286,21 +290,17 @@ where
     Fut: Future<Output = Result<R, E>> + Send + 'static,
 {
     let run = Contained::new("a function", run);
-    let refusals = Mutex::<LogLimit>::default();
-    Arc::new(move |payload| match payload.read() {
+    let refusals = Refusals::default();
+    Arc::new(move |payload| match partisan_proto::types::read_whole(&payload) {
         Err(error) => {
-            let cause = NotRead(&error);
-            if cause.is_mismatch() && refusals.lock().admit("") {
-                let argument = std::any::type_name::<T>();
-                caught(|| tracing::warn!(argument, "a function has refused its argument: {cause}"));
-            }
+            refusals.log("a function has refused its argument", &error.into(), type_name::<T>());
             Box::pin(std::future::ready(Err(Failure::NotUnderstood)))
         }
         Ok(argument) => {
             let running = run(argument);
             Box::pin(async move {
                 match running.await {
-                    Ok(result) => Encoded::write(&result).map_err(not_serialized),
+                    Ok(result) => write_checked(&result).map_err(not_serialized),
                     Err(error) => Err(thrown(&error)),
                 }
             })
@@ -309,8 +309,10 @@ where
 }
 
 fn thrown(error: &impl Serialize) -> Failure {
-    let bytes = write_whole(error);
-    let reason = bytes.ok().and_then(|bytes| ReasonBytes::new(&bytes));
+    let bytes = write_checked(error);
+    let reason = bytes.ok().and_then(|bytes| {
+        ReasonBytes::new(&bytes).or_else(|| ReasonBytes::new(without_trailer(&bytes)))
+    });
     let too_long = || format!("it returned an error of more than {MAX_REASON} bytes");
     reason.map_or_else(|| Failure::Exited(ExitReason::from_text(&too_long())), Failure::Thrown)
 }

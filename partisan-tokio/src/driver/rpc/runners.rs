@@ -12,9 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::driver::call::ServerKind;
 use partisan_proto::interface::Server;
-use partisan_proto::internals::call::{FunctionPermit, RequestMetadata, Serving};
-use partisan_proto::internals::types::Encoded;
-use partisan_proto::types::{CallError, Failure, ReplyTo, Serial};
+use partisan_proto::internals::call::{FunctionPermit, Serving};
+use partisan_proto::types::{CallError, Failure, ReplyTo, Serial, TraceParent};
 use partisan_proto::{ExitReason, ProcessName};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -61,8 +60,8 @@ pub(crate) struct Invocation {
 pub(crate) enum Origin {
     /// A request that awaits its reply.
     Request(ReplyTo),
-    /// A cast that got its reply when it was queued, with its metadata.
-    Queue(RequestMetadata),
+    /// A cast that got its reply when it was queued, with its trace context.
+    Queue(Option<TraceParent>),
 }
 
 /// The stack of idle workers, with the most recently used on top.
@@ -148,15 +147,14 @@ impl Invocation {
     async fn run(self, sender: &Sender, driver: &Arc<Driver>) {
         let Self { name, function, kind, payload, origin } = self;
         let serving = Serving::new(ServerKind::Function, false);
-        let (request, RequestMetadata { trace, fingerprint }) = match origin {
+        let (request, trace) = match origin {
             Origin::Request(request) => match driver.begins(request, Serial::NODE, serving) {
-                (true, metadata) => (Some(request), metadata),
+                (true, trace) => (Some(request), trace),
                 // Skip a request that is shed or no longer awaited.
                 (false, _) => return,
             },
-            Origin::Queue(metadata) => (None, metadata),
+            Origin::Queue(trace) => (None, trace),
         };
-        let payload = Encoded { bytes: payload, fingerprint };
 
         // Blocks of consecutive requests share one stripe of the call counters.
         let stripe = request.map_or(0, |it| it.request.number / 64);

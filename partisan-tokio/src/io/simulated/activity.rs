@@ -54,7 +54,7 @@ pub enum NodeActivity<'a> {
     /// A request from any node has reached its server on this node.
     Request(&'a Request),
     /// A call made by this node has completed.
-    Outcome(ReplyTo, Result<&'a Bytes, &'a CallError>),
+    Outcome(ReplyTo, &'a Result<Bytes, CallError>),
     /// The node notifies its application, for example of a failed dial.
     Notified(&'a Notification),
 }

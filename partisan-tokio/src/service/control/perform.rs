@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use partisan_proto::config::ManagerConfig;
+use partisan_proto::types::write_checked;
 
 use super::requests::{
     ConnectionRow, HealthRow, JoinRow, MemberRow, PeerRow, ProcessRow, Reply, Request, RosterRow,
@@ -345,7 +346,7 @@ async fn send(
         return Err(with_name(CommandError::NoRelay(id).to_string()));
     }
 
-    let payload = postcard::to_allocvec(text).map_err(|error| error.to_string())?;
+    let payload = write_checked(text).map_err(|error| error.to_string())?;
     let expires = Some(SEND_TIMEOUT);
     let send = SendReliable { channel, relay: true, expires, ..SendReliable::new(id, payload) };
     node.send_reliable(send).await.map_err(|error| with_name(error.to_string()))?;

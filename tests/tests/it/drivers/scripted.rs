@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
+use partisan_proto::internals::types::without_trailer;
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::{CallError, Failure};
 use partisan_proto::{Duration, ExitReason, ProcessName, Signal};
@@ -110,10 +111,10 @@ impl Steps {
 
 /// Describes an input in a form that does not depend on the driver.
 pub(super) fn describe(input: &Input) -> String {
-    let text = |bytes: &[u8]| match bytes {
+    let text = |bytes: &[u8]| match without_trailer(bytes) {
         [] => "nothing".to_owned(),
         [byte] if *byte < b' ' => byte.to_string(),
-        _ if bytes.iter().all(|byte| matches!(byte, b' ' | b'a'..=b'z')) => {
+        bytes if bytes.iter().all(|byte| matches!(byte, b' ' | b'a'..=b'z')) => {
             String::from_utf8_lossy(bytes).into_owned()
         }
         _ => "a value".to_owned(),

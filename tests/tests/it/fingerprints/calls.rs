@@ -1,9 +1,8 @@
-//! Each way to call carries the fingerprints of its request and its reply, and leaves the payloads as they are.
+//! Each way to call carries the fingerprints of its request and its reply.
 
 use std::error::Error;
 use std::marker::PhantomData;
 
-use bytes::Bytes;
 use partisan_proto::endpoint::Network;
 use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
 use partisan_proto::processes::ActorContext;
@@ -12,7 +11,8 @@ use partisan_proto::processes::behaviour::{
     Info, Never, Next, Pending, Protocol, ServerProcess, ServerRef, Term,
 };
 use partisan_proto::processes::client::{self, ServiceError};
-use partisan_proto::types::{CallError, Failure, NotRead, write_whole};
+use partisan_proto::processes::keyed::KeyedCall;
+use partisan_proto::types::{CallError, Failure, NotRead, write_checked, write_whole};
 use partisan_proto::{Contact, Duration, NodeId, ProcessId};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_tokio::calls::RequestError;
@@ -24,7 +24,7 @@ use partisan_tokio::{Keyed, KeyedOptions, Node};
 const TIMEOUT: Duration = Duration::from_secs(20);
 const REFUSED: CallError = CallError::Failed(Failure::NotUnderstood);
 
-type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+pub(super) type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 /// Doubles a `u32`.
 #[derive(Debug)]
@@ -142,7 +142,7 @@ async fn cluster(simulation: &Simulation) -> Outcome<LocalCluster> {
 }
 
 /// Runs a test with a client's node and a server's node, which are the same node and then two.
-fn sweep(test: impl AsyncFn(&Node, &Node) -> Outcome + Sync) {
+pub(super) fn sweep(test: impl AsyncFn(&Node, &Node) -> Outcome + Sync) {
     for server in [0, 1] {
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
             let cluster = cluster(&simulation).await?;
@@ -352,28 +352,55 @@ fn keyed_calls_are_checked_through_the_router_and_directly() {
 }
 
 #[test]
-fn raw_readers_see_only_the_payload_and_forwarding_drops_the_fingerprint() {
+fn an_actor_that_calls_a_keyed_router_itself_is_checked() {
     sweep(async |client, home| {
-        let server = home.spawn(serve).await?;
-        let forward = async move |mut process: Process| {
-            while let Some(Input::Request(request)) = process.receive().await {
-                assert_eq!(request.payload, write_whole(&21).unwrap());
-                let reply = process.call_bytes(server, request.payload.clone(), TIMEOUT).await;
-                assert_eq!(reply, Ok(write_whole(&84_u32).unwrap()));
-                request.reply_bytes(reply.unwrap()).await.unwrap();
-            }
-        };
-        let proxy = home.spawn(forward).await?;
-        assert_eq!(client.call(proxy, &21, TIMEOUT).await, Ok(84_u32));
+        let voters = LeaseOptions::new(&[home.name()]);
+        let options = KeyedOptions::new("doublers")?;
+        let leases = home.leases(voters).await?;
+        let _host = Keyed::start(&leases, options.clone(), |_| ServerProcess::new(Doubler)).await?;
+        fn of<C>(call: C) -> KeyedCall<C> {
+            KeyedCall { key: "a".into(), timeout: 3 * TIMEOUT, call }
+        }
 
-        home.register_function_bytes("echo", async |payload| Ok(payload))?;
-        assert_eq!(client.rpc(home.id(), "echo", &21, TIMEOUT).await, Ok(42_u32));
+        let right = options.router::<Right>(home.id());
+        assert_eq!(client.server(right.clone()).call_with(&of(21), 4 * TIMEOUT).await?, Ok(42));
+        assert_eq!(client.server(right.by_messages()).call(&of(21)).await?, Ok(42));
+        let wrong_call = client.server(options.router::<WrongCall>(home.id()));
+        assert!(wrong_call.call(&of(21)).await?.is_err());
+        let wrong_reply = client.server(options.router::<WrongReply>(home.id()));
+        let error = wrong_reply.call(&of(21)).await.unwrap_err().to_string();
+        assert!(error.contains("written as another type"), "{error}");
         Ok(())
     });
 }
 
 #[test]
-fn an_interposer_sees_only_the_payload_and_a_rewrite_drops_the_fingerprint() {
+fn raw_readers_see_the_trailer_and_forwarding_keeps_it() {
+    sweep(async |client, home| {
+        let server = home.spawn(serve).await?;
+        let forward = async move |mut process: Process| {
+            while let Some(Input::Request(request)) = process.receive().await {
+                let reply = process.call_bytes(server, request.payload.clone(), TIMEOUT).await;
+                let reply = reply.map_err(|_| Failure::NotUnderstood);
+                process.node().reply(request.reply_to, reply).await.unwrap();
+            }
+        };
+        let proxy = home.spawn(forward).await?;
+        assert_checked(
+            client.call(proxy, &21_u32, TIMEOUT).await,
+            client.call(proxy, &21, TIMEOUT).await,
+            client.call(proxy, &21_u32, TIMEOUT).await,
+        );
+
+        let reply = client.call_bytes(proxy, write_whole(&21)?, TIMEOUT).await?;
+        assert_eq!(reply, write_checked(&84_u32)?);
+        assert_eq!(postcard::from_bytes(&reply), Ok(84_u32));
+        Ok(())
+    });
+}
+
+#[test]
+fn what_an_interposer_writes_without_a_trailer_is_not_checked() {
     for side in [Side::Sending, Side::Receiving] {
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
             let cluster = cluster(&simulation).await?;
@@ -382,8 +409,10 @@ fn an_interposer_sees_only_the_payload_and_a_rewrite_drops_the_fingerprint() {
             for node in cluster.nodes() {
                 node.interpose("rewrite", move |passing: &Passing<'_>| match passing.kind {
                     _ if passing.side != side => Verdict::Pass,
-                    Kind::Request(_) if passing.payload == [42] => Verdict::Rewrite([5][..].into()),
-                    Kind::Reply if passing.payload == [10] => Verdict::Rewrite([1][..].into()),
+                    Kind::Request(_) if passing.payload[0] == 42 => {
+                        Verdict::Rewrite([5][..].into())
+                    }
+                    Kind::Reply if passing.payload[0] == 10 => Verdict::Rewrite([1][..].into()),
                     _ => Verdict::Pass,
                 });
             }
@@ -391,29 +420,4 @@ fn an_interposer_sees_only_the_payload_and_a_rewrite_drops_the_fingerprint() {
             Ok(())
         });
     }
-}
-
-#[test]
-fn a_fingerprint_lowers_no_limit_of_size() {
-    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
-        let mut config = partisan_proto::Config::default();
-        config.connections.max_frame = 2 << 20;
-        let builder = LocalCluster::builder(2).config(config).driver(simulation.driver());
-        let cluster = builder.start().await?;
-        cluster.join_all(TIMEOUT).await?;
-        let (client, to) = (cluster.node(0), cluster.node(1).id());
-        cluster.node(1).register_function("typed", async |it: Bytes| Ok::<_, ()>(it))?;
-        cluster.node(1).register_function_bytes("bytes", async |it| Ok(it))?;
-
-        let mut fitting = 0;
-        for length in ((2 << 20) - 100..2 << 20).step_by(7) {
-            let value = Bytes::from(vec![7; length]);
-            let raw = client.rpc_bytes(to, "bytes", write_whole(&value)?, TIMEOUT).await;
-            let typed = client.rpc::<_, Bytes>(to, "typed", &value, TIMEOUT).await;
-            assert_eq!(typed.is_ok(), raw.is_ok(), "{length}");
-            fitting += usize::from(raw.is_ok());
-        }
-        assert!((1..14).contains(&fitting), "{fitting}");
-        Ok(())
-    });
 }

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use arbitrary::{Arbitrary, Unstructured};
-use partisan_proto::internals::types::{Encoded, Fingerprint};
-use partisan_proto::types::read_whole;
+use partisan_proto::types::{read_whole, write_checked, write_whole};
 use partisan_sim::tier;
 use rand_core::{Rng, SeedableRng};
 use rand_pcg::Pcg64;
@@ -23,8 +22,9 @@ enum Old {
 /// [`Old`] after one compatible change of each kind.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 enum New {
+    #[serde(rename = "Empty", alias = "Void")]
     Nothing,
-    #[serde(alias = "Count")]
+    #[serde(rename = "Count")]
     Amount(u64),
     Offset(i64, bool),
     Line {
@@ -58,14 +58,12 @@ fn values() -> impl Iterator<Item = Old> {
 #[test]
 fn compatible_types_read_every_value_of_each_other() {
     for value in values() {
-        let mut encoded = Encoded::write(&value).unwrap();
-        encoded.fingerprint = Fingerprint::from_bytes(&encoded.fingerprint.unwrap().to_bytes());
-        assert!(encoded.fingerprint.is_some());
-        assert_eq!(encoded.read().as_ref(), Ok(&value));
+        let payload = write_checked(&value).unwrap();
+        assert_eq!(read_whole(&payload).as_ref(), Ok(&value));
 
-        let new: New = encoded.read().unwrap();
-        assert_eq!(read_whole(&encoded.bytes).as_ref(), Ok(&new));
-        assert_eq!(Encoded::write(&new).unwrap().read(), Ok(value));
+        let new: New = read_whole(&payload).unwrap();
+        assert_eq!(read_whole(&write_whole(&value).unwrap()).as_ref(), Ok(&new));
+        assert_eq!(read_whole(&write_checked(&new).unwrap()), Ok(value));
     }
 }
 
@@ -73,7 +71,7 @@ fn compatible_types_read_every_value_of_each_other() {
 fn a_value_is_refused_exactly_if_it_has_a_number_of_another_signedness() {
     for value in values() {
         let has_offset = format!("{value:?}").contains("Offset(");
-        let read = Encoded::write(&value).unwrap().read::<Wrong>();
+        let read = read_whole::<Wrong>(&write_checked(&value).unwrap());
         assert_eq!(read.is_err(), has_offset, "{value:?}");
     }
 }

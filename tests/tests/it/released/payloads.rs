@@ -21,7 +21,7 @@ use partisan_proto::processes::groups::{
     RecordPart, RecordState, ServerRun,
 };
 use partisan_proto::processes::leases::{
-    LEASE_SERVER, LeaseCall, LeaseCast, LeaseOptions, LeaseReply, LeaseServer, VoteRequest,
+    LEASE_SERVER, LeaseCall, LeaseOptions, LeaseReply, LeaseServer,
 };
 use partisan_proto::processes::streams::{IncomingStream, OutgoingStream, Piece, Progress};
 use partisan_proto::processes::{Actor, ActorContext, Effect, Input, Solo};
@@ -125,9 +125,7 @@ fn leases(lines: &mut Lines) {
         LeaseCall::Acquire(name(), PROCESS),
         LeaseCall::Release(name(), PROCESS),
         LeaseCall::Holder(name()),
-        LeaseCall::Compare(options.clone()),
-        LeaseCall::Vote(VoteRequest { name: name(), holder: PROCESS, attempt: 400, options }),
-        LeaseCall::Voted(name()),
+        LeaseCall::Compare(options),
     ];
 
     let replies = [
@@ -142,8 +140,6 @@ fn leases(lines: &mut Lines) {
     ];
 
     lines.add_calls::<LeaseServer>("lease", calls, replies);
-    let casts = [LeaseCast::GiveBack(name(), PROCESS, 400)];
-    lines.add_all("lease cast", ServerRef::<LeaseServer>::write_cast, casts);
 }
 
 fn groups(lines: &mut Lines) {

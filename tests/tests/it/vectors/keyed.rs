@@ -14,12 +14,14 @@ use partisan_proto::processes::leases::{LeaseReply, LeaseServer};
 use partisan_proto::processes::overview::Role;
 use partisan_proto::processes::{Actor, ActorContext, Effect, Solo};
 use partisan_proto::types::{
-    Bounded, CallError, Failure, Instance, Serial, read_whole, write_whole,
+    Bounded, CallError, Failure, Instance, Serial, read_whole, write_checked, write_whole,
 };
 use partisan_proto::{Duration, ExitReason, Incarnation, NodeId, ProcessId, Signal};
 use serde::Serialize;
 
 const SECOND: Duration = Duration::from_secs(1);
+/// The length of a number's trailer.
+const TRAILER: usize = 6;
 
 #[derive(Default)]
 struct Lines(String);
@@ -76,7 +78,9 @@ fn presence_exchange(lines: &mut Lines) -> Solo<KeyRouter> {
 
 /// Records the requests with which a router finds the server of a key and calls it.
 fn routing(lines: &mut Lines, router: &mut Solo<KeyRouter>) {
-    let call = |key| KeyedProtocol::<Echo>::write_call(key, SECOND, &9).unwrap();
+    let checked_call = |key| KeyedProtocol::<Echo>::write_call(key, SECOND, &9).unwrap();
+    // As the last release sends it.
+    let call = |key| checked_call(key).slice(..checked_call(key).len() - TRAILER);
     lines.add("a call to a router", &call("lobby"));
 
     for key in ["", "größe"] {
@@ -95,6 +99,14 @@ fn routing(lines: &mut Lines, router: &mut Solo<KeyRouter>) {
     let reply = router.take_reply(request).unwrap().unwrap();
     assert_eq!(ServerRef::<KeyedProtocol<Echo>>::read_reply(&reply), Ok(Ok(9)));
     lines.add("the answer of the router", &reply);
+
+    lines.add("a checked call to a router", &checked_call("lobby"));
+    let request = router.request(checked_call("lobby"));
+    let checked_reply = write_checked(&9_u8).unwrap();
+    lines.add("the checked call to its server", &answer_call(router, &checked_reply).1);
+    let reply = router.take_reply(request).unwrap().unwrap();
+    assert_eq!(ServerRef::<KeyedProtocol<Echo>>::read_reply(&reply), Ok(Ok(9)));
+    lines.add("the checked answer of the router", &reply);
 }
 
 /// Records the encoding of a successful lookup, and of these errors.

@@ -24,32 +24,6 @@ fn request(timeout: Option<Duration>) -> Frame {
     Frame::Request { header: header.with_timeout(timeout).into(), payload: b"ask"[..].into() }
 }
 
-/// The fingerprint of a value, followed by its payload.
-fn with_fingerprint() -> bytes::Bytes {
-    #[derive(serde::Serialize)]
-    enum Order {
-        Buy { item: &'static str, count: i32 },
-    }
-    let encoded =
-        partisan_proto::internals::types::Encoded::write(&Order::Buy { item: "pen", count: 2 });
-    let encoded = encoded.unwrap();
-    [&encoded.fingerprint.unwrap().to_bytes()[..], &encoded.bytes].concat().into()
-}
-
-fn typed_request() -> Frame {
-    let Frame::Request { mut header, .. } = request(None) else { unreachable!() };
-    assert!(header.mark_fingerprint());
-    Frame::Request { header, payload: with_fingerprint() }
-}
-
-fn typed_reply() -> Frame {
-    let request = RequestId { owner: Serial(5), number: 300 };
-    let mut header =
-        partisan_proto::wire::ReplyHeader { birth: Incarnation(3), request, failure: None };
-    header.mark_fingerprint();
-    Frame::Reply { header: header.into(), payload: with_fingerprint() }
-}
-
 fn traced_request() -> Frame {
     let Frame::Request { mut header, payload } = request(None) else { unreachable!() };
     assert!(header.mark_trace());
@@ -118,8 +92,6 @@ pub(super) fn vectors() -> Vec<Vector> {
         ("request_timeout", "a request with 5 s left", request(Some(Duration::from_secs(5)))),
         ("request_no_timeout", "a request that is always carried out", request(None)),
         ("request_traced", "a request with a trace context", traced_request()),
-        ("request_typed", "a request with a fingerprint", typed_request()),
-        ("reply_typed", "a reply with a fingerprint", typed_reply()),
         ("custom", "a message of a custom manager", control(custom)),
         (
             "refuse_unencrypted",

@@ -1,4 +1,4 @@
-//! A node of a release before 0.1.12 is refused, whichever side dials.
+//! A node of a release before 0.2.1 is refused, whichever side dials.
 
 use partisan_proto::Duration;
 use partisan_proto::config::{Config, HyParViewConfig, ManagerConfig};
@@ -7,12 +7,12 @@ use partisan_sim::Verdict;
 
 use crate::setup::watched;
 
-/// The only bit that the hello of 0.1.11 lacks.
-const NEWEST_BIT: u64 = 1 << 24;
+/// The only bit that the hello of 0.2.0 lacks.
+const NEWEST_BIT: u64 = 1 << 32;
 const OLD: usize = 2;
 
 #[test]
-fn a_node_before_0_1_12_gets_no_session() {
+fn a_node_before_0_2_1_gets_no_session() {
     for manager in [ManagerConfig::default(), HyParViewConfig::default().into()] {
         for (joiner, contact) in [(OLD, 0), (0, OLD)] {
             let config = Config { manager: manager.clone(), ..Config::default() };

@@ -175,7 +175,7 @@ mod the_directory {
     }
 
     fn reply(reply: &actors::SiloReply) -> Vec<u8> {
-        postcard::to_allocvec(reply).unwrap()
+        partisan_proto::types::write_checked(reply).unwrap().into()
     }
 
     #[test]

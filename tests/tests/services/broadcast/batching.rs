@@ -128,6 +128,7 @@ fn bursts_arrive_once_despite_a_crash_a_reset_an_interposer_and_a_slow_subscribe
 fn the_messages_of_a_burst_share_a_header() {
     const NODES: usize = 3;
     const SINGLE_HEADER: usize = 40;
+    const TRAILER: usize = 6;
     Sweep::new(0..1).run(|simulation| async move {
         let cluster = start(&simulation, NODES, Config::default()).await?;
         let receivers = Vec::from_iter(cluster.nodes().iter().map(|node| receive_all(node, false)));
@@ -139,7 +140,7 @@ fn the_messages_of_a_burst_share_a_header() {
         }
 
         let per_copy = bytes.load(Relaxed) / (TOTAL as usize * (NODES - 1));
-        assert!(per_copy < SINGLE_HEADER / 2, "{per_copy} bytes for each copy");
+        assert!(per_copy - TRAILER < SINGLE_HEADER / 2, "{per_copy} bytes for each copy");
         Outcome::Ok(())
     });
 }

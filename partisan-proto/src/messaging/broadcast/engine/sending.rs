@@ -5,7 +5,8 @@ use alloc::sync::Arc;
 use super::Engine;
 use super::gossip::deliver;
 use crate::config::Config;
-use crate::interface::{Broadcast, Routes};
+use crate::interface::oversize::drop_trailer;
+use crate::interface::{Broadcast, PeerRoutes, Routes};
 use crate::messaging::broadcast::burst::{Burst, Pace};
 use crate::messaging::broadcast::control::{is_control, make_direct, rebuilds_tree};
 use crate::messaging::broadcast::env::Env;
@@ -13,7 +14,7 @@ use crate::messaging::broadcast::flow::{Admission, TICK};
 use crate::messaging::broadcast::handlers::{Handler, Handlers};
 use crate::messaging::broadcast::run::{Run, message_count, unbatched, with_next_hop};
 use crate::types::{CommandError, Instance, Instant, MessageId, NodeId};
-use crate::wire::{BroadcastMessage, MAX_KEY};
+use crate::wire::{BroadcastMessage, MAX_KEY, MIN_FRAME_LIMIT};
 
 impl Engine {
     /// Broadcasts a message of the application.
@@ -24,20 +25,24 @@ impl Engine {
     ) -> Result<MessageId, CommandError> {
         let found = cx.handlers.get(handler).ok_or(CommandError::UnknownHandler(handler))?;
         let stored = found.has_store();
-        let limit = found.options.max_payload as usize;
         if key.len() > MAX_KEY {
             return Err(CommandError::KeyTooLong { bytes: key.len(), limit: MAX_KEY });
-        }
-        if payload.len() > limit {
-            return Err(CommandError::BroadcastTooLarge { bytes: payload.len(), most: limit });
         }
 
         let own = self.trees.has_ready_tree(cx.now, cx.me.instance) && !is_control(handler);
         let id = self.log.next_id(cx.me.instance);
         let mut message = BroadcastMessage { id, hops: 0, own, stored, handler, key, payload };
-        let limit = cx.config.connections.max_frame as usize;
-        if message.frame_len() > limit {
-            return Err(CommandError::PayloadTooLarge { bytes: message.frame_len(), most: limit });
+        let check_size = |message: &BroadcastMessage| {
+            check_size(message, found.options.max_payload, cx.config.connections.max_frame)
+        };
+        let len = message.frame_len();
+        let is_too_long = |peer: &Arc<PeerRoutes>| len > peer.max_frame as usize;
+        if len > MIN_FRAME_LIMIT as usize && cx.routes.peers().any(is_too_long) {
+            message.payload = drop_trailer(&message.payload).unwrap_or(message.payload);
+        }
+        if let Err(error) = check_size(&message) {
+            message.payload = drop_trailer(&message.payload).ok_or(error)?;
+            check_size(&message)?;
         }
         if let Some(node) = self.bottleneck(cx.now, id.origin, cx.config, cx.routes, found) {
             self.flow.start_ticking(cx);
@@ -173,4 +178,20 @@ impl Engine {
         handlers
             .map(|handler| self.bottleneck(cx.now, cx.me.instance, cx.config, cx.routes, handler))
     }
+}
+
+fn check_size(
+    message: &BroadcastMessage,
+    max_payload: u32,
+    max_frame: u32,
+) -> Result<(), CommandError> {
+    let bytes = message.payload.len();
+    if bytes > max_payload as usize {
+        return Err(CommandError::BroadcastTooLarge { bytes, most: max_payload as usize });
+    }
+    let bytes = message.frame_len();
+    if bytes > max_frame as usize {
+        return Err(CommandError::PayloadTooLarge { bytes, most: max_frame as usize });
+    }
+    Ok(())
 }

@@ -11,7 +11,7 @@ use crate::messaging::broadcast::log::Cache;
 use crate::types::ordered::OrderedMap;
 use crate::types::ranges::Ranges;
 use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
-use crate::wire::{Announcement, FEATURE_FETCH, Progress};
+use crate::wire::{Announcement, Progress};
 
 /// The usual size of the IHAVE for a stored message without its key, in bytes.
 const IHAVE_HEADER: u64 = 32;
@@ -270,7 +270,7 @@ impl Link {
 
     /// The bytes of requested messages that may be sent now.
     pub(super) fn fetch_capacity(&self, routes: &Routes) -> u64 {
-        if !routes.has_feature(self.node, FEATURE_FETCH) {
+        if !routes.has_session(self.node) {
             return u64::MAX;
         }
         if self.knows_of_shutdown {

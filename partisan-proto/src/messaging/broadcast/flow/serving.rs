@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use super::FlowControl;
 use super::lanes::is_temporary;
 use super::link::Cursor;
+use crate::interface::oversize::drop_trailer;
 use crate::messaging::broadcast::control::replayed;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::log::Log;
@@ -20,8 +21,7 @@ use crate::messaging::broadcast::run::Run;
 use crate::types::ranges::Ranges;
 use crate::types::{Bounded, HandlerId, Instance, MessageId, NodeId};
 use crate::wire::{
-    Announcement, BroadcastMessage, FEATURE_FETCH, FetchMessage, PlumtreeMessage, StatusKind,
-    Wanted,
+    Announcement, BroadcastMessage, FetchMessage, PlumtreeMessage, StatusKind, Wanted,
 };
 
 /// The size from which a requested message is announced as in transit, in bytes.
@@ -106,7 +106,7 @@ impl FlowControl {
     }
 
     pub(super) fn on_reply_sent(&mut self, cx: &Env<'_>, node: NodeId, run: &Run) {
-        if cx.routes.has_feature(node, FEATURE_FETCH)
+        if cx.routes.has_session(node)
             && let Some(link) = self.links.get_mut(&node)
         {
             link.fetch_window.on_sent(cx.now, run);
@@ -215,8 +215,12 @@ impl FlowControl {
         cx: &mut Env<'_>,
         log: &Log,
         node: NodeId,
-        message: BroadcastMessage,
+        mut message: BroadcastMessage,
     ) {
+        // The store has encoded the value anew, so it may have a trailer that its broadcast had to drop.
+        if cx.routes.fits(node, message.frame_len()).is_err() {
+            message.payload = drop_trailer(&message.payload).unwrap_or(message.payload);
+        }
         let BroadcastMessage { id, handler, hops, .. } = message;
         match self.lanes.select(cx, node, (id, handler), hops, message.frame_len()) {
             Ok(_) if message.payload.len() >= LARGE_PAYLOAD => send_in_transit(cx, node, id),

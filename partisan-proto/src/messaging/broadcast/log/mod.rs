@@ -23,7 +23,7 @@ use super::control::is_control;
 use super::env::Env;
 use super::run::{Run, last_id, last_in_batch};
 use crate::messaging::delivery::hash_payload;
-use crate::types::{Duration, Incarnation, Instance, Instant, MessageId};
+use crate::types::{Duration, Incarnation, Instance, Instant, MessageId, without_trailer};
 use crate::wire::BroadcastMessage;
 
 /// The messages that this node has sent and received.
@@ -157,9 +157,12 @@ impl Log {
     }
 }
 
-/// A hash that distinguishes messages with the same sequence number.
+/// A hash that distinguishes messages with the same sequence number. A store may add or drop a trailer.
 fn hash_content(message: &BroadcastMessage) -> u64 {
-    hash_payload(hash_payload(message.handler.as_u64(), &message.key), &message.payload)
+    hash_payload(
+        hash_payload(message.handler.as_u64(), &message.key),
+        without_trailer(&message.payload),
+    )
 }
 
 impl Hash for Log {

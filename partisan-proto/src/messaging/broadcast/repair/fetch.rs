@@ -13,7 +13,7 @@ use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::log::Seen;
 use crate::types::ranges::Ranges;
 use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
-use crate::wire::{BroadcastMessage, FEATURE_FETCH, FETCH_ACK_INTERVAL, FetchMessage};
+use crate::wire::{BroadcastMessage, FETCH_ACK_INTERVAL, FetchMessage};
 
 /// How long the first source or supplier is kept at least, if it delivers.
 pub(super) const MIN_TENURE: Duration = Duration::from_secs(1);
@@ -207,7 +207,7 @@ impl Gap {
 }
 
 fn send(cx: &mut Env<'_>, node: NodeId, message: FetchMessage) {
-    if cx.routes.has_feature(node, FEATURE_FETCH) {
+    if cx.routes.has_session(node) {
         cx.send_custom_message(node, &message);
     }
 }

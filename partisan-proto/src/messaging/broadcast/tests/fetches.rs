@@ -7,11 +7,8 @@ use super::config;
 use super::net::{Net, handler, message, ms, plumtree};
 use super::slow::diamond;
 use crate::config::CacheConfig;
-use crate::types::{Bounded, Duration, MessageId};
-use crate::wire::{
-    BASELINE_FEATURES, BroadcastMessage, ControlMessage, FetchMessage, Frame, Graft,
-    PlumtreeMessage, Wanted,
-};
+use crate::types::{Duration, MessageId};
+use crate::wire::{BroadcastMessage, ControlMessage, FetchMessage, Frame, PlumtreeMessage};
 
 const COUNT: usize = 96;
 /// This many messages fill the first window.
@@ -107,29 +104,6 @@ fn a_held_backlog_is_not_offered_to_others_beyond_its_age() {
     scene.net.congest(holder, JOINER, false);
     scene.net.advance(Duration::from_secs(10));
     assert_eq!([JOINER, 5].map(|node| scene.count_received(node)), [COUNT, 0]);
-}
-
-/// A node of 0.1.12 first asks for a few messages, and acknowledges only by its statuses.
-#[test]
-fn a_neighbor_without_acknowledgments_gets_the_rest_of_a_backlog_after_its_age_limit() {
-    let mut scene = Scene::new();
-    let holder = HOLDERS[0];
-    scene.net.advance(Duration::from_secs(90));
-    scene.net.filter = Box::new(|from, _, _| from != JOINER);
-    scene.net.connect(JOINER, holder);
-    let peer = scene.net.nodes[holder].routes.peer(scene.net.id(JOINER)).unwrap().clone();
-    scene.net.nodes[holder].routes.up((*peer).clone(), BASELINE_FEATURES);
-
-    for ids in [&scene.ids[..4], &scene.ids[4..]] {
-        let wanted = Bounded::from_first(ids.iter().map(|id| Wanted { id: *id, subject: None }));
-        scene.net.forge(
-            JOINER,
-            holder,
-            PlumtreeMessage::Graft(Graft { tree: None, wanted }.into()),
-        );
-        scene.net.advance(CacheConfig::default().age / 2);
-    }
-    assert_eq!(scene.count_received(JOINER), COUNT);
 }
 
 /// While the supplier pushes, the tree need not reach the node.

@@ -14,14 +14,12 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 
-use super::super::{AnswerError, Protocol, ServerRef, TimeOfDay};
+use super::super::{AnswerError, Pending, Protocol, ServerRef, TimeOfDay};
 use super::timers::{Due, Timers};
 use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::types::ordered::OrderedMap;
-use crate::types::{
-    CallError, Duration, ExitReason, Failure, Fingerprint, Instant, ProcessId, Target,
-};
+use crate::types::{CallError, Duration, ExitReason, Failure, Instant, ProcessId, Target};
 
 /// The context of an [`AsyncServer`](super::AsyncServer)'s handlers: the time, timers, the process
 /// ID, and everything that an [`ActorContext`] offers. On tokio, a clone also works in other tasks
@@ -87,8 +85,7 @@ struct Slot<T>(Mutex<(Option<T>, Option<Waker>)>);
 struct Operation {
     /// Set once the operation has started.
     number: OnceLock<u64>,
-    /// With the fingerprint of a reply.
-    signal: Slot<(Signal, Option<Fingerprint>)>,
+    signal: Slot<Signal>,
 }
 
 /// A drop guard that cancels an operation if its future is dropped early.
@@ -371,14 +368,6 @@ impl AsyncContext {
         begin: impl FnOnce(&mut ActorContext<'_>) -> u64 + Send + 'static,
         cancel: fn(&mut ActorContext<'_>, u64),
     ) -> Signal {
-        self.signal_and_fingerprint(begin, cancel).await.0
-    }
-
-    async fn signal_and_fingerprint(
-        &self,
-        begin: impl FnOnce(&mut ActorContext<'_>) -> u64 + Send + 'static,
-        cancel: fn(&mut ActorContext<'_>, u64),
-    ) -> (Signal, Option<Fingerprint>) {
         let operation = Arc::new(Operation { number: OnceLock::new(), signal: Slot::new() });
         let started = Arc::downgrade(&operation);
         let mut guard = CancelGuard { cx: self, operation, cancel: Some(cancel) };
@@ -409,19 +398,16 @@ impl AsyncContext {
         timeout: Option<Duration>,
     ) -> Result<P::Reply, AnswerError> {
         let not_understood = CallError::Failed(Failure::NotUnderstood);
-        let payload = ServerRef::<P>::encode_call(call).map_err(|_| not_understood.clone())?;
+        let payload = ServerRef::<P>::write_call(call).map_err(|_| not_understood.clone())?;
         let target = server.target().clone();
         let lane = server.routed_lane();
-        let answer = self.signal_and_fingerprint(
-            move |cx| cx.call_encoded(target.into(), payload, timeout, lane),
+        let signal = self.signal(
+            move |cx| cx.call_on(target.into(), payload, timeout, lane),
             |cx, number| cx.abandon(number),
         );
-        match answer.await {
-            (Signal::Answer { result, .. }, fingerprint) => {
-                Fingerprint::read(fingerprint, &result?).map_err(AnswerError::Decode)
-            }
-            _ => Err(not_understood.into()),
-        }
+        let signal = signal.await;
+        let pending = Pending::<P::Reply>::new(signal.number().unwrap_or_default());
+        pending.answer(&signal).unwrap_or(Err(not_understood.into()))
     }
 
     /// Sends a cast to a server. If the server does not exist, the cast is lost.
@@ -493,11 +479,10 @@ impl AsyncContext {
     }
 
     /// Delivers a signal to the future that awaits it. Returns the signal if there is none.
-    pub(super) fn deliver_signal(&self, cx: &ActorContext<'_>, signal: Signal) -> Option<Signal> {
+    pub(super) fn deliver_signal(&self, signal: Signal) -> Option<Signal> {
         let operation = signal.number().and_then(|number| self.state().awaited.remove(&number));
         let Some(operation) = operation else { return Some(signal) };
-        let fingerprint = signal.number().and_then(|number| cx.answer_fingerprint(number));
-        operation.signal.fill((signal, fingerprint));
+        operation.signal.fill(signal);
         None
     }
 

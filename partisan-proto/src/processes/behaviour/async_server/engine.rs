@@ -204,7 +204,7 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         reply_to: ReplyTo,
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
-        let call = cx.read_call(call)?;
+        let call = envelope::read(call)?;
         let from = Caller::new(reply_to);
         cx.call_class = Some(CallClass::of::<S::Call>(&call));
         if let Some(method) = S::__method(&call) {
@@ -270,7 +270,7 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
 
     fn signal(&mut self, cx: &mut ActorContext<'_>, signal: Signal) -> Result<Flow, Signal> {
         let unclaimed = match &self.cx {
-            Some(shared) => shared.deliver_signal(cx, signal),
+            Some(shared) => shared.deliver_signal(signal),
             None => Some(signal),
         };
         match unclaimed {

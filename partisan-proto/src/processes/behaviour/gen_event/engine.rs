@@ -271,7 +271,7 @@ impl<B: Bus> Engine for EventEngine<B> {
         reply_to: ReplyTo,
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
-        let ask = cx.read_call(call)?;
+        let ask = envelope::read(call)?;
         let caller = Caller::new(reply_to);
         self.on_panic.caller = Some(caller);
         self.on_request(cx, caller, ask);

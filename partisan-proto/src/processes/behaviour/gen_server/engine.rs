@@ -102,7 +102,7 @@ impl<S: GenServer> Engine for ServerEngine<S> {
         reply_to: ReplyTo,
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
-        let call = match cx.read_call(call) {
+        let call = match envelope::read(call) {
             Ok(call) => call,
             // The server may handle a call that does not decode as its call type.
             Err(_) if self.server.handle_other_call(call, reply_to, cx) => {

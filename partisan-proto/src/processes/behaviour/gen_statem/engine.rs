@@ -256,8 +256,7 @@ impl<M: GenStatem> Engine for StatemEngine<M> {
         reply_to: ReplyTo,
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
-        let event = Event::Call(Caller::new(reply_to), cx.read_call(call)?);
-        Ok(self.run(cx, event, call.len()))
+        Ok(self.run(cx, Event::Call(Caller::new(reply_to), envelope::read(call)?), call.len()))
     }
 
     fn cast(&mut self, cx: &mut ActorContext<'_>, cast: &[u8]) -> Result<Flow, postcard::Error> {

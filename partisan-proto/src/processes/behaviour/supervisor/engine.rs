@@ -31,7 +31,7 @@ use crate::processes::behaviour::{
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     CallError, CommandError, Duration, ExitReason, Failure, Instant, MAX_REASON, ProcessId, Random,
-    ReplyTo, Target,
+    ReplyTo, Target, TypeOwner,
 };
 
 /// The engine that runs a [`Supervisor`].
@@ -143,7 +143,7 @@ impl SupervisorEngine {
     fn finish(&mut self, cx: &mut ActorContext<'_>) {
         self.predecessor_ended_at = None;
         if let Some(Change { purpose: Purpose::Terminate(reply_to), .. }) = self.change.take() {
-            Caller::new(reply_to).reply(cx, &Answer::Done(Ok(())));
+            Caller::new(reply_to).reply_as(TypeOwner::Library, cx, &Answer::Done(Ok(())));
         }
     }
 
@@ -203,7 +203,7 @@ impl SupervisorEngine {
         }
         self.set_awaited(Awaited::Nothing);
         if let Some(Change { purpose: Purpose::Add(to) | Purpose::Again(to), .. }) = self.change {
-            Caller::new(to).reply(cx, &Answer::Started(Ok(process)));
+            Caller::new(to).reply_as(TypeOwner::Library, cx, &Answer::Started(Ok(process)));
         }
     }
 
@@ -259,9 +259,11 @@ impl SupervisorEngine {
             }
             Purpose::Add(to) => {
                 self.children.remove(key);
-                Caller::new(to).reply(cx, &Answer::Started(Err(error)));
+                Caller::new(to).reply_as(TypeOwner::Library, cx, &Answer::Started(Err(error)));
             }
-            Purpose::Again(to) => Caller::new(to).reply(cx, &Answer::Started(Err(error))),
+            Purpose::Again(to) => {
+                Caller::new(to).reply_as(TypeOwner::Library, cx, &Answer::Started(Err(error)))
+            }
             Purpose::Restart => match retry_after {
                 Some(after) => self.schedule(cx, Retry::Uncounted(key), after),
                 // Even without a delay, the retry runs after everything in the mailbox.

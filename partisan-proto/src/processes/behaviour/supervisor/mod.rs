@@ -277,4 +277,6 @@ impl Protocol for Supervisor {
     type Reply = Answer;
     /// A supervisor accepts no casts.
     type Cast = Never;
+
+    const __IS_OF_LIBRARY: bool = true;
 }

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
-use crate::types::Duration;
+use crate::types::{Duration, TypeOwner};
 
 impl SupervisorEngine {
     pub(super) fn on_request(
@@ -42,7 +42,7 @@ impl SupervisorEngine {
         };
 
         if let Some(answer) = answer {
-            caller.reply(cx, &answer);
+            caller.reply_as(TypeOwner::Library, cx, &answer);
         }
     }
 

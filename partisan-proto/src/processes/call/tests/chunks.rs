@@ -1,7 +1,7 @@
 //! The order in which chunks of streams and other calls leave a backlog.
 
 use super::*;
-use crate::processes::envelope::STREAM_OPENING;
+use crate::interface::marked::STREAM_OPENING;
 
 /// Queues three chunks for process 2 and then these calls. Returns their indexes as they arrive.
 fn arrivals(calls: &[(ProcessId, &[u8])]) -> Vec<u64> {

@@ -1,8 +1,8 @@
 //! Which calls a node that shuts down proves to be unsent.
 
 use super::*;
+use crate::interface::marked::STREAM_OPENING;
 use crate::interface::{Command, Event, Room};
-use crate::processes::envelope::STREAM_OPENING;
 
 const IN_DOUBT: Result<Bytes, CallError> = Err(CallError::NoConnection);
 

@@ -9,8 +9,6 @@ mod table;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
 use super::*;
 use crate::config::Config;
 use crate::connections::tests::net::{Net, take_of};

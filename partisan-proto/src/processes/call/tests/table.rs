@@ -4,8 +4,6 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
 use super::super::*;
 use super::{SECOND, bytes};
 use crate::config::CallConfig;
@@ -53,8 +51,8 @@ impl CallDriver for &mut Recorder {
         Ok(())
     }
 
-    fn complete(&mut self, caller: u64, _: ReplyTo, outcome: Result<Encoded, CallError>) {
-        self.outcomes.push((caller, outcome.map(|reply| reply.bytes)));
+    fn complete(&mut self, caller: u64, _: ReplyTo, outcome: Result<Bytes, CallError>) {
+        self.outcomes.push((caller, outcome));
     }
 
     fn on_late_refusal(&mut self, peer: NodeId) {

@@ -345,8 +345,6 @@ pub(super) enum Request {
     Compare(Comparison),
     /// The values of these owners.
     Values(Vec<(NodeId, ValuesRequest)>),
-    /// The receiver's own values. Only a server of 0.1.12 sends this, while it lacks the receiver's record.
-    OwnValues(ValuesRequest),
     /// The nodes that have recently departed, which a new roster must not list.
     Departed,
 }
@@ -356,7 +354,6 @@ impl Request {
         match self {
             Self::Compare(comparison) => comparison.into_news(from).write(),
             Self::Values(owners) => MemberMessage::AskValuesOf(owners).write(),
-            Self::OwnValues(asked) => MemberMessage::AskValues(asked).write(),
             Self::Departed => MemberMessage::AskDeparted.write(),
         }
     }

@@ -20,7 +20,6 @@ impl Replication {
                 self.learn_from_comparison(cx, from, &comparison);
             }
             Request::Values(owners) => send_values(cx, from, owners),
-            Request::OwnValues(asked) => send_own_values(cx, from, asked),
             Request::Departed => {
                 // A server that is catching up may still have to revise its own verdicts.
                 let with_unconfirmed = !self.is_catching_up();
@@ -83,13 +82,6 @@ fn send_values(cx: &mut Context<'_>, to: NodeId, requests: Vec<(NodeId, ValuesRe
         answers.push(NodeValues { node, asked, last: asked.after, values: Vec::new() });
     }
     cx.emit(Output::Answer(to, MemberMessage::ValuesOf(answers).write()));
-}
-
-/// Answers a [`Request::OwnValues`].
-fn send_own_values(cx: &mut Context<'_>, to: NodeId, asked: ValuesRequest) {
-    if let Some(values) = cx.values.answer(cx.records, cx.me, asked, &mut 0) {
-        cx.emit(Output::Answer(to, values.without_numbers().write()));
-    }
 }
 
 /// Tells another server which of the nodes in its list are dead.

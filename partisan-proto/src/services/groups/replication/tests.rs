@@ -424,7 +424,7 @@ impl<'a> Cluster<'a> {
             Request::Values(owners) => {
                 owners.iter().map(|(owner, asked)| (Subject::Values(*owner), asked.after)).collect()
             }
-            Request::OwnValues(_) | Request::Departed => vec![],
+            Request::Departed => vec![],
         }
     }
 }

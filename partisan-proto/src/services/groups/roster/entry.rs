@@ -10,6 +10,7 @@ use crate::node::built_in::Tags;
 use crate::services::groups::Value;
 use crate::types::{
     Address, Bounded, Incarnation, MAX_ADDRESSES, NodeId, NodeName, NodeSpec, ProcessId, Tag,
+    write_whole,
 };
 
 const EVENT_MARK: Mark = Mark::new(*b"re");
@@ -99,7 +100,8 @@ impl RosterEntry {
     pub(super) fn write(spec: &NodeSpec, tags: &Tags) -> Option<Value> {
         (0..=spec.addresses().len()).rev().find_map(|count| {
             let addresses = Bounded::from_first(spec.addresses()[..count].iter().cloned());
-            Value::new(&Card { name: spec.name().clone(), addresses, tags: tags.clone() }).ok()
+            let card = Card { name: spec.name().clone(), addresses, tags: tags.clone() };
+            Value::of_payload(&write_whole(&card).ok()?).ok()
         })
     }
 }

@@ -101,6 +101,8 @@ impl Protocol for RosterCall {
     type Call = (u8, Self);
     type Reply = Vec<RosterEntry>;
     type Cast = Never;
+
+    const __IS_OF_LIBRARY: bool = true;
 }
 
 impl RosterCall {

@@ -543,16 +543,13 @@ fn the_messages_between_servers_never_change() {
     let node = NodeId::from_u64(0xAB);
     let server = ServerRun { term: 1, birth: Incarnation(2), serial: Serial(3) };
     let asked = ValuesRequest { server, known: 300, after: 4 };
-    let member = MemberValue { group: a.clone(), process: Serial(5), joined: 6, value: value("v") };
+    let value = Value::of_payload(b"\x01v").unwrap();
+    let member = MemberValue { group: a.clone(), process: Serial(5), joined: 6, value };
     let offer =
         MemberMessage::Offer { group: a.clone(), reply_to: process(7, 8), payload: vec![9] };
-    let news = [
-        MemberMessage::AskValues(asked),
-        MemberMessage::Values { asked, last: 7, values: vec![member.clone()] },
-        offer,
-    ];
-    assert!(news.iter().all(|news| MemberMessage::read(&news.write()).as_ref() == Some(news)));
-    let [ask, values, offer] = news.map(|news| news.write());
+    assert_eq!(MemberMessage::read(&offer.write()).as_ref(), Some(&offer));
+    let offer = offer.write();
+    let ask = MemberMessage::AskValuesOf(vec![(node, asked)]).write();
     let meant = |payload| meaning(payload).map(|it| (it.subject, it.value));
     assert_eq!((meant(&offer), meant(&ask)), (Some((Some("a"), &[9][..])), None));
 
@@ -575,8 +572,6 @@ fn the_messages_between_servers_never_change() {
     };
 
     let payloads = [
-        ("ask values", ask),
-        ("values", values),
         ("offer", offer),
         ("receipt", bench.step(|cx| offer_to_all(cx, members.into_iter(), &message))),
         ("name for offers", text(messages::offers_name(node))),
@@ -585,7 +580,7 @@ fn the_messages_between_servers_never_change() {
         ("name of a courier", text(forwarder_name(node, GroupDigest::of(&a)))),
         ("name for passing on", text(messages::gossip_name(node))),
         ("beats", beats.write()),
-        ("ask values of", MemberMessage::AskValuesOf(vec![(node, asked)]).write()),
+        ("ask values of", ask),
         ("values of", MemberMessage::ValuesOf(vec![numbered.clone()]).write()),
         ("new values", MemberMessage::NewValues(numbered).write()),
         ("doubt", MemberMessage::Challenge(state).write()),

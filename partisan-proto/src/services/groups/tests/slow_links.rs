@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::snapshots::{OLD, OWNER, PAGE, SECOND, leave_long_ago, owner, read_news};
 use super::*;
 use crate::processes::Input;
-use crate::services::groups::messages::{MemberMessage, ValuesRequest, gossip_name, values_name};
+use crate::services::groups::messages::{MemberMessage, gossip_name, values_name};
 use crate::types::{ChannelId, CloseReason, ReplyTo};
 
 const OTHER: NodeId = NodeId::from_u64(9);
@@ -352,19 +352,9 @@ fn answer_to(request: impl FnOnce(RecordState) -> Bytes) -> Bytes {
     answer.expect("the server answers")
 }
 
+/// This barrier lists only the record of its sender, with the heartbeat zero.
 #[test]
-fn the_request_of_0_1_12_for_the_values_of_an_unknown_server_is_answered() {
-    let answer = answer_to(|own| {
-        let asked = ValuesRequest { server: own.server, known: own.version, after: 0 };
-        MemberMessage::AskValues(asked).write()
-    });
-    let answer = MemberMessage::read(&answer);
-    assert!(matches!(answer, Some(MemberMessage::Values { values, .. }) if values.len() == 1));
-}
-
-/// Its barrier for a silent server lists its own record, with the heartbeat zero.
-#[test]
-fn the_barrier_of_0_1_12_for_an_unknown_server_is_answered_with_nothing_about_others() {
+fn a_barrier_for_an_unknown_server_is_answered_with_nothing_about_others() {
     let answer = answer_to(|_| {
         let known = vec![RecordState { beat: 0, ..records(9).state(OTHER).unwrap() }];
         GroupNews::Compare { from: OTHER, known, all: false, mutual: false }.write()

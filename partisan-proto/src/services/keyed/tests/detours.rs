@@ -52,7 +52,8 @@ fn a_call_takes_the_detour_with_a_mark_and_an_earlier_deadline() {
     let [(number, to, payload)] = <[_; 1]>::try_from(calls(&mut solo)).unwrap();
     assert_eq!(to, host(RELAYS[0]).router.into());
     // The tag, the key, 0 s and 980,000,000 ns, and the call.
-    assert_eq!(payload[..], *b"\x07\x01a\x00\x80\xBA\xA6\xD3\x03\x09");
+    let call = crate::types::write_checked(&9_u8).unwrap();
+    assert_eq!(payload, [b"\x07\x01a\x00\x80\xBA\xA6\xD3\x03", &call[..]].concat());
 
     solo.signal(Signal::Answer { number, result: Ok(write_outcome(Ok(vec![7].into()))) });
     assert_eq!(reply(&mut solo, request), Some(Outcome::Ok(7)));

@@ -214,7 +214,7 @@ fn calls_take_the_kinds_channel_and_stay_in_order_while_its_lane_is_down() {
             let result = match Request::read(&payload) {
                 _ if lane.channel == bulk && millis < 100 => Err(lane_down.clone()),
                 _ if lane.channel == bulk => {
-                    delivered.extend(payload.last().copied());
+                    delivered.push(read_whole::<u8>(&payload[1..]).unwrap());
                     Ok(Bytes::new())
                 }
                 Some(Request::Question(Question::Find(_))) => found(SHARD),

@@ -10,6 +10,8 @@ use crate::processes::{Effect, Mail, Order, Solo};
 use crate::services::leases::fences::{Answer, Question, write_question};
 use crate::services::leases::highest::{HighestToken, TokenReport};
 use crate::services::leases::peers::Peers;
+use crate::services::leases::rounds::{self, Subject};
+use crate::services::leases::votes::Verdict;
 use crate::services::leases::*;
 use crate::types::{Bounded, CallError, Duration, Incarnation, Serial, read_whole, write_whole};
 use crate::wire::LeaseMessage;
@@ -222,22 +224,33 @@ fn the_maximum_token_is_never_exceeded() {
 #[test]
 fn a_voter_without_its_token_votes_but_confirms_no_token() {
     let mut solo = one_of_three();
-    let call = LeaseCall::Vote(VoteRequest {
-        name: name(),
-        holder: server(2),
-        attempt: 1,
+    let subjects = vec![Subject { name: name(), process: server(2).serial, attempt: 0 }];
+    let incarnation = server(2).birth;
+    let vote = rounds::Question {
+        kind: rounds::Kind::Acquire,
         options: three_voters(),
-    });
-    let vote = solo.request(ServerRef::<LeaseServer>::write_call(&call).unwrap());
-    solo.run();
-    assert_eq!(read_whole(&solo.take_reply(vote).unwrap().unwrap()), Ok(LeaseReply::Done));
+        incarnation,
+        subjects,
+    };
+    let raise = Question::Raise(0, vec![(name(), server(2))]);
+    let message = |round, content| {
+        let content = Bounded::from_first(content);
+        (server(2).node, LeaseMessage { round, is_answer: false, content })
+    };
 
-    let content = write_question(&Question::Raise(0, vec![(name(), server(2))]));
-    let message =
-        LeaseMessage { round: u64::MAX, is_answer: false, content: Bounded::from_first(content) };
-    let mail = Mail { messages: vec![(server(2).node, message)], ..Mail::default() };
+    let messages =
+        vec![message(1, write_whole(&vote).unwrap()), message(u64::MAX, write_question(&raise))];
+    let mail = Mail { messages, ..Mail::default() };
     solo.signal(Signal::Timer { number: 1, payload: write_whole(&mail).unwrap() });
-    assert_eq!(sent_answer(&mut solo), Some(Answer::Unavailable));
+    solo.run();
+    let answers = Vec::from_iter(solo.take_effects().into_iter().filter_map(|effect| {
+        let Effect::Act(ProcessAct::SendAt { payload, .. }) = effect else { return None };
+        let Ok(Order::Send(_, message)) = read_whole(&payload) else { return None };
+        Some((message.round, message.content)).filter(|_| message.is_answer)
+    }));
+    let answer_in = |round| &answers.iter().find(|it| it.0 == round).unwrap().1;
+    assert_eq!(read_whole(answer_in(1)), Ok(vec![Verdict::Yes]));
+    assert_eq!(read_whole(answer_in(u64::MAX)), Ok(Answer::Unavailable));
 }
 
 #[test]

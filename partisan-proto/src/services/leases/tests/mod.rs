@@ -251,29 +251,6 @@ fn a_round_waits_until_the_server_knows_its_sessions() {
 }
 
 #[test]
-fn a_voter_answers_the_calls_that_0_1_12_makes_before_its_first_mail() {
-    let mut server = Server::start(&[1, 2, 3]);
-    server.solo.advance(LENGTH);
-    let vote = |node| {
-        let options = options(&[1, 2, 3]);
-        LeaseCall::Vote(VoteRequest { name: name(), holder: process(node), attempt: 1, options })
-    };
-    let taken = LeaseReply::Taken(process(2));
-    let voted = LeaseCall::Voted(name());
-    for (call, reply) in
-        [(vote(2), LeaseReply::Done), (vote(3), taken.clone()), (voted.clone(), taken)]
-    {
-        let request = server.ask(&call);
-        assert_eq!(server.reply(request), Some(reply));
-    }
-
-    let release = LeaseCast::GiveBack(name(), process(2), 1);
-    server.solo.message(ServerRef::<LeaseServer>::write_cast(&release).unwrap());
-    let request = server.ask(&voted);
-    assert_eq!(server.reply(request), Some(LeaseReply::Free));
-}
-
-#[test]
 fn two_of_three_votes_are_enough_and_one_is_not() {
     let mut server = Server::start(&[2, 3, 4]);
     let taken = Some(Verdict::Taken(candidate(9, 1)));

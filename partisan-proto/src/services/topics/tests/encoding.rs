@@ -1,6 +1,8 @@
 //! Golden tests of the messages that nodes of different releases exchange.
 
 use super::*;
+use crate::services::topics::record;
+use crate::types::write_whole;
 
 #[test]
 fn the_messages_about_a_previous_incarnation_keep_their_encoding() {
@@ -64,13 +66,16 @@ fn the_messages_between_nodes_never_change() {
             .all(|message| ServerMessage::read(&message.write()).as_ref() == Some(message))
     );
 
+    // The last release writes no trailer.
+    let head = b"\xff\x74\x65\x01\x9d\xc4\xe7\xb1\x01t\0";
     let payloads = [
         ("identify", ServerRef::<TopicServer>::write_call(&TopicCall::Identify).unwrap()),
-        ("server", Caller::write(&TopicReply::Server(from)).unwrap()),
+        ("server", write_whole(&TopicReply::Server(from)).unwrap()),
         ("sync", message[0].write()),
         ("goodbye", message[1].write()),
         ("confirmed", message[2].write()),
-        ("publication", publication(stamp, &7_u8)),
+        ("publication", record::write(stamp, &[&head[..], &[7]].concat())),
+        ("checked publication", publication(stamp, &7_u8)),
         ("tally", ForwarderMessage::Watermark(stamp).write()),
     ];
     assert_golden(include_str!("../../../../tests/vectors/topics.txt"), &payloads);

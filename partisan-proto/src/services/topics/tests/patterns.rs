@@ -253,38 +253,6 @@ fn a_blocked_pattern_delays_only_its_own_copies_and_the_replies() {
 }
 
 #[test]
-fn an_old_server_ends_the_patterns_and_refuses_new_ones_until_it_is_gone() {
-    let (mut server, link) = linked((1 << 32) + 1);
-    let subscriber = server.other();
-    let subscribe = |text| TopicCall::Subscribe(pattern(text), subscriber, WhenFull::Miss);
-    let given = call(&mut server, &subscribe("given"));
-    server.advance(2 * NODE_PATIENCE);
-    receive(&mut server, subscriber.node, &ServerMessage::Added(pattern("given"), Serial(2)));
-    assert_eq!(reply(&mut server, given), Some(TopicReply::Done));
-    server.take_effects();
-
-    announce(&mut server, link, 0, &[]);
-    let refusal = TopicRefusal::OldNode(link.from.node);
-    let notices = local_commands(&mut server);
-    let events = Vec::from_iter(notices.iter().filter_map(|it| TopicEvent::<()>::read(it)));
-    assert_eq!(events, [("given", TopicEvent::Refused(refusal.clone().into())), ("given", Ended)]);
-    assert_eq!(ask(&mut server, &subscribe("new")), Some(TopicReply::Refused(refusal)));
-
-    receive(&mut server, link.from.node, &ServerMessage::Goodbye(link, Vec::new()));
-    assert_eq!(ask(&mut server, &subscribe("new")), None);
-}
-
-#[test]
-fn the_confirmation_of_an_old_server_does_not_count() {
-    let (mut server, link) = linked((1 << 32) + 1);
-    let subscribe = TopicCall::Subscribe(pattern("#"), server.other(), WhenFull::Miss);
-    let request = call(&mut server, &subscribe);
-    announce(&mut server, Link { known: Some(1), ..link }, 0, &[]);
-    let refusal = TopicRefusal::OldNode(link.from.node);
-    assert_eq!(reply(&mut server, request), Some(TopicReply::Refused(refusal)));
-}
-
-#[test]
 fn a_topic_has_no_subscribers_only_if_the_server_knows_that() {
     let has_subscribers = |server: &mut Server, name: &str| {
         ask(server, &TopicCall::HasSubscribers(topic(name)))

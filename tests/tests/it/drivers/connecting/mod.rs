@@ -12,6 +12,7 @@ mod waits;
 use bytes::Bytes;
 use partisan_proto::config::ManagerConfig;
 use partisan_proto::interface::Lane;
+use partisan_proto::internals::driver::drop_trailer;
 use partisan_proto::processes::behaviour::{Messages, ServerRef};
 use partisan_proto::processes::{ActorContext, Input};
 use partisan_proto::types::Target;
@@ -44,7 +45,10 @@ fn server(log: &Log) -> Scripted {
     let log = log.clone();
     Scripted::on_input(move |cx, input| match input {
         Input::Message { payload, .. } if payload == cast_of(STOP) => cx.end(ExitReason::Shutdown),
-        Input::Message { payload, .. } => log.push(format!("cast {}", payload[payload.len() - 1])),
+        Input::Message { payload, .. } => {
+            let value = drop_trailer(&payload).unwrap_or(payload);
+            log.push(format!("cast {}", value[value.len() - 1]));
+        }
         Input::Request { reply_to, .. } => {
             log.push("request");
             cx.reply(reply_to, Ok(Bytes::new()));

@@ -70,7 +70,7 @@ frozen! {
         enum Fetched { Found Stale Missing }
         enum Merged { New Stale Invalid Failed }
         struct QuestionId { 0 }
-        struct PeerRoutes { instance epoch max_frame reads_lz4 anchor channels }
+        struct PeerRoutes { instance epoch max_frame anchor channels }
         struct Snapshot { name incarnation joined entries }
     }
     partisan_proto::membership {
@@ -171,10 +171,8 @@ frozen! {
         struct ServerRun { term birth serial }
     }
     partisan_proto::processes::leases {
-        enum LeaseCall { Acquire Release Holder Compare Vote Voted }
-        enum LeaseCast { GiveBack }
+        enum LeaseCall { Acquire Release Holder Compare }
         enum LeaseReply { Held Done Taken Free Unavailable NotHere OtherOptions Full }
-        struct VoteRequest { name holder attempt options }
     }
     partisan_proto::processes::streams {
         enum Arrival { Piece End Refused Lost }

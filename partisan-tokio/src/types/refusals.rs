@@ -1,0 +1,20 @@
+//! Logs the values that do not decode, where the application may not see the cause.
+
+use parking_lot::Mutex;
+use partisan_proto::types::ReadError;
+
+use super::log_limit::LogLimit;
+use super::panics::caught;
+
+/// Limits the warnings for each expected type.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals(Mutex<LogLimit>);
+
+impl Refusals {
+    #[cold]
+    pub(crate) fn log(&self, what: &str, error: &ReadError, expected: &str) {
+        if self.0.lock().admit(expected) {
+            caught(|| tracing::warn!(expected, "{what}: {error}"));
+        }
+    }
+}
