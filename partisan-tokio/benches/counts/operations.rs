@@ -108,8 +108,11 @@ pub(crate) fn run(name: &str) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = leak(runtime.expect("a runtime starts"));
     let round = runtime.block_on(prepare());
-    // The first round starts servers, and grows tables and buffers.
-    runtime.block_on(round.run());
+    // These rounds start servers, and grow tables and buffers. A lane has two buffers, and one round may
+    // grow only the first.
+    for _ in 0..2 {
+        runtime.block_on(round.run());
+    }
     start_counting();
     runtime.block_on(round.run());
 }
