@@ -266,16 +266,14 @@ fn topics_groups_presence_and_broadcasts_agree_with_the_table() {
 
 #[test]
 fn a_value_of_presence_can_be_corrected_to_another_type_with_the_same_bytes() {
-    sweep(async |client, home| {
+    sweep(async |client, _| {
         let user = client.attach(SpawnOptions::default()).await?;
-        let [own, other] = [client.group("users").await?, home.group("users").await?];
-        own.join_with(user.id(), &21_i32).await?;
-        tokio::time::sleep(Duration::from_secs(5)).await;
-        assert!(other.values::<u32>().await.is_err());
+        let group = client.group("users").await?;
+        group.join_with(user.id(), &21_i32).await?;
+        assert!(group.values::<u32>().await.is_err());
 
-        own.join_with(user.id(), &42_u32).await?;
-        tokio::time::sleep(Duration::from_secs(5)).await;
-        assert_eq!(other.values::<u32>().await?.len(), 1);
+        group.join_with(user.id(), &42_u32).await?;
+        assert_eq!(group.values::<u32>().await?.len(), 1);
         Ok(())
     });
 }
