@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use partisan_proto::config::{Compression, HyParViewConfig};
 use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
+use partisan_proto::types::read_whole;
 use partisan_proto::{ChannelOptions, Channels};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
@@ -73,7 +74,7 @@ fn count_intercepted(node: &Node) -> Arc<AtomicU64> {
     let counter = Arc::clone(&arrived);
     node.interpose("singles", move |passing: &Passing<'_>| {
         if passing.kind == Kind::Broadcast {
-            assert!(passing.payload.len() <= 2, "a number takes two bytes at most");
+            assert!(read_whole::<u32>(passing.payload).is_ok(), "the payload is one number");
             counter.fetch_add((passing.side == Side::Receiving).into(), Relaxed);
         }
         Verdict::Pass
