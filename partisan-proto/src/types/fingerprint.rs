@@ -20,6 +20,7 @@
 use alloc::vec::Vec;
 use core::cell::Cell;
 
+use super::serialized::CBOR_MARK;
 use super::trailer::{self, MAX_SHORT_CODE, Trailer};
 
 const MAX_VARIANTS: usize = 8;
@@ -69,6 +70,9 @@ pub(super) trait Record {
     fn on_kind(&self, _: Kind) {}
 
     #[inline]
+    fn on_bytes(&self, _: &[u8]) {}
+
+    #[inline]
     fn on_field(&self, _position: u32, _name: &'static str) {}
 
     #[inline]
@@ -86,6 +90,8 @@ pub(super) struct Recorder {
     /// Only a writer fills these.
     variants: Cell<[[u8; 2]; MAX_VARIANTS]>,
     variant_count: Cell<usize>,
+    /// Whether the last bytes that were written begin like a self-describing value.
+    has_cbor: Cell<bool>,
     /// A bit for each index, modulo 64, of the variants so far.
     indexes: Cell<u64>,
 }
@@ -162,10 +168,10 @@ impl Recorder {
         fingerprint.put_trailer(value_len, put);
     }
 
-    /// Whether the value was one string or one run of bytes.
+    /// Whether the whole value was one run of bytes that describe themselves.
     #[inline]
-    pub(super) const fn is_bytes(&self) -> bool {
-        self.kinds.get() == Kind::Sequence as u32
+    pub(super) const fn is_self_describing(&self) -> bool {
+        self.has_cbor.get() && self.kinds.get() == Kind::Sequence as u32
     }
 
     /// Records a variant, and returns the place for its name if it gets one. That depends only on the indexes,
@@ -195,6 +201,12 @@ impl Record for Recorder {
     #[inline]
     fn on_kind(&self, kind: Kind) {
         self.kinds.set(self.kinds.get().wrapping_mul(0x9E37_79B1).rotate_left(13) ^ kind as u32);
+    }
+
+    #[inline]
+    fn on_bytes(&self, bytes: &[u8]) {
+        self.on_kind(Kind::Sequence);
+        self.has_cbor.set(bytes.starts_with(&CBOR_MARK));
     }
 
     #[inline]

@@ -174,8 +174,13 @@ impl<'a, F: Output> Serializer for Readable<'a, F> {
         serialize_f64: f64 => F64,
         serialize_char: char => Sequence,
         serialize_str: &str => Sequence,
-        serialize_bytes: &[u8] => Sequence,
         serialize_unit_struct: &'static str,
+    }
+
+    #[inline]
+    fn serialize_bytes(self, value: &[u8]) -> Result<(), Error> {
+        self.record().on_bytes(value);
+        self.0.serialize_bytes(value)
     }
 
     #[inline]

@@ -152,13 +152,8 @@ pub fn append(
 /// reader would take its last bytes for one.
 #[inline]
 fn needs_trailer(value: &[u8], owner: TypeOwner, recorder: &Recorder) -> bool {
-    let is_self_describing = || {
-        let end_of_length = value.iter().position(|byte| *byte < 0x80);
-        end_of_length.is_some_and(|end| value[end + 1..].starts_with(&CBOR_MARK))
-    };
-    let is_exempt = owner == TypeOwner::Library
-        || value.is_empty()
-        || (recorder.is_bytes() && is_self_describing());
+    let is_exempt =
+        owner == TypeOwner::Library || value.is_empty() || recorder.is_self_describing();
     !is_exempt || trailer::split(value).is_some()
 }
 

@@ -143,20 +143,21 @@ impl Driver {
             return Err(SendBlocked::NoSession);
         }
 
+        let bytes = envelope.frame_bytes(payload.len());
         // The peer's limit does not count the four bytes of the length prefix.
-        let pick = |len| published.lane(to, *channel, *key, envelope.frame_bytes(len) - 4);
-        let shorter;
-        let (mut lane, payload) = match pick(payload.len()) {
-            Ok(lane) => (lane, payload),
-            Err(error @ CommandError::PayloadTooLarge { .. }) => {
-                shorter = drop_trailer(&payload.to_bytes()).ok_or(error)?;
-                (pick(shorter.len())?, Payload::Shared(&shorter))
-            }
-            Err(error) => return Err(published.routes.explain(error).into()),
-        };
+        let pick = || published.lane(to, *channel, *key, bytes - 4);
         let enqueue = |lane: &Arc<Connection>| {
             let message = Outgoing::App { header, payload, may_relay: *relay };
             self.enqueue_behind_calls(lane, message, Admit::IfRoom).map(drop)
+        };
+
+        let mut lane = match pick() {
+            Ok(lane) => lane,
+            Err(error @ CommandError::PayloadTooLarge { .. }) => {
+                let shorter = drop_trailer(&payload.to_bytes()).ok_or(error)?;
+                return self.send_on_lane(published, to, envelope, Payload::Shared(&shorter));
+            }
+            Err(error) => return Err(published.routes.explain(error).into()),
         };
         if published.routes.is_held(to, &header.destination) {
             return Err(SendBlocked::Paused);
@@ -166,7 +167,7 @@ impl Driver {
         if result == Err(EnqueueError::Full) {
             // Reset this thread's lane affinity, and retry if another lane is less loaded.
             PICKER.take();
-            if let Ok(other) = pick(payload.len())
+            if let Ok(other) = pick()
                 && other.id != lane.id
             {
                 lane = other;

@@ -15,18 +15,20 @@ use crate::wire::{MAX_REQUEST_HEADER, MIN_FRAME_LIMIT, ServerAt};
 /// The built-in function that spawns a process.
 pub(crate) const SPAWN: &str = "partisan.spawn";
 
-/// A request with at most this payload fits the frames of any peer.
-const MAX_SHORT_PAYLOAD: usize = MIN_FRAME_LIMIT as usize - (1 + 2 + MAX_REQUEST_HEADER);
+/// The most that a frame has before the payload of a request.
+const MAX_HEAD: usize = 1 + 2 + MAX_REQUEST_HEADER;
 
 impl<D: CallDriver> Calls<D> {
     /// Drops the trailer of a request whose frame is too long for the peer.
     #[inline]
     pub(super) fn fit_trailer(&self, peer: NodeId, lane: Lane, outgoing: &mut Outgoing) {
-        if outgoing.message.bytes() <= MAX_SHORT_PAYLOAD {
-            return;
-        }
-        let len = outgoing.to_frame(|| self.0.now()).payload_frame_len();
-        if let Err(CommandError::PayloadTooLarge { .. }) = self.0.lane(peer, lane, len)
+        let is_too_long =
+            |len| matches!(self.0.lane(peer, lane, len), Err(CommandError::PayloadTooLarge { .. }));
+        // The exact length needs the time, so an upper bound comes first.
+        let max_len = MAX_HEAD + outgoing.message.bytes();
+        if max_len > MIN_FRAME_LIMIT as usize
+            && is_too_long(max_len)
+            && is_too_long(outgoing.to_frame(|| self.0.now()).payload_frame_len())
             && let CallMessage::Request(server, payload) = &mut outgoing.message
             && let Some(shorter) = drop_from_request(server, payload)
         {
