@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Routes;
 use super::declaration::services::groups::{self, is_offer};
-use super::declaration::services::keyed::{NESTED, RELAYED};
+use super::declaration::services::keyed::{RELAYED, as_nested};
 use super::declaration::services::topics::{EVENT_MARK, RECORD_HEAD, is_publication};
 use super::marked::{CALL, CAST, STREAM_OPENING};
 use crate::types::{CommandError, Duration, NodeId, ProcessId, append_flat, without_trailer};
@@ -22,10 +22,9 @@ pub fn drop_trailer(payload: &Bytes) -> Option<Bytes> {
     if is_offer(payload) {
         return drop_from_offer(payload);
     }
-    let inner = NESTED.split::<()>(payload).map_or(&payload[..], |((), call)| call);
+    let inner = as_nested(payload).unwrap_or(payload);
     let prefixes: [&[u8]; 4] = [&[], &[CALL], &CAST, STREAM_OPENING];
-    let candidates = prefixes.into_iter().filter_map(|prefix| inner.strip_prefix(prefix));
-    let len = candidates.chain(keyed_call(inner)).find_map(trailer_len)?;
+    let len = prefixes.iter().find_map(|prefix| trailer_len(inner.strip_prefix(*prefix)?))?;
     Some(payload.slice(..payload.len() - len))
 }
 
@@ -64,12 +63,38 @@ fn drop_from_offer(offer: &[u8]) -> Option<Bytes> {
     Some(shorter.into())
 }
 
-/// The call in a request to a keyed router, which follows the key and the timeout.
-fn keyed_call(request: &[u8]) -> Option<&[u8]> {
-    let [CALL | RELAYED, rest @ ..] = request else { return None };
-    Some(postcard::take_from_bytes::<(&str, Duration)>(rest).ok()?.1)
+/// Like [`drop_trailer`], for a request to a keyed router, whose call follows a key and a timeout.
+pub(crate) fn drop_from_keyed_request(request: &Bytes) -> Option<Bytes> {
+    let inner = as_nested(request).unwrap_or(request);
+    let [CALL | RELAYED, rest @ ..] = inner else { return None };
+    let ((_key, timeout), call) = postcard::take_from_bytes::<(&str, Duration)>(rest).ok()?;
+    // In an application's request of the same shape, this number may be a length that counts the trailer.
+    let len = trailer_len(call).filter(|_| timeout.subsec_nanos() as usize != call.len())?;
+    Some(request.slice(..request.len() - len))
 }
 
 fn trailer_len(payload: &[u8]) -> Option<usize> {
     Some(payload.len() - without_trailer(payload).len()).filter(|len| *len > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{write_checked, write_whole};
+
+    #[test]
+    fn a_request_to_a_keyed_router_drops_the_trailer_of_its_call() {
+        for tag in [CALL, RELAYED] {
+            let head = write_whole(&(tag, "key", Duration::from_millis(980))).unwrap();
+            let request = [head.clone(), write_checked(&9_u8).unwrap()].concat().into();
+            assert_eq!(drop_from_keyed_request(&request).unwrap(), [&head[..], &[9]].concat());
+        }
+    }
+
+    #[test]
+    fn a_payload_behind_a_length_keeps_its_trailer() {
+        let enclosed = write_checked(&9_u8).unwrap();
+        let put = write_whole(&(CALL, "key", 3_u64, &enclosed[..])).unwrap();
+        assert_eq!([drop_trailer(&put), drop_from_keyed_request(&put)], [None, None]);
+    }
 }

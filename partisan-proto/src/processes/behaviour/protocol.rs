@@ -127,7 +127,7 @@ pub enum AnswerError {
     #[error(transparent)]
     Call(#[from] CallError),
     /// The reply did not decode, because the server runs another version of the protocol.
-    #[error("the answer is of another type: {}", NotRead(.0))]
+    #[error("the answer does not decode: {}", NotRead(.0))]
     Decode(postcard::Error),
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::backlog::{CallMessage, Outgoing};
 use super::{CallDriver, CallRoute, Calls};
 use crate::interface::Lane;
-use crate::interface::oversize::drop_trailer;
+use crate::interface::oversize::{drop_from_keyed_request, drop_trailer};
 use crate::types::{
     CommandError, Failure, NodeId, ReasonBytes, ReplyTo, append_flat, without_trailer,
 };
@@ -66,7 +66,7 @@ impl<D: CallDriver> Calls<D> {
 #[cold]
 fn drop_from_request(server: &ServerAt, payload: &Bytes) -> Option<Bytes> {
     if !matches!(server, ServerAt::Function(name) if name.as_str() == SPAWN) {
-        return drop_trailer(payload);
+        return drop_trailer(payload).or_else(|| drop_from_keyed_request(payload));
     }
     // A `SpawnRequest` begins with a name and the typed argument.
     let ((name, argument), rest) = postcard::take_from_bytes::<(&str, &[u8])>(payload).ok()?;

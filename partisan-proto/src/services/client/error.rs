@@ -25,7 +25,7 @@ pub enum ServiceError {
     #[error("the message is not written: {}", NotWritten(.0))]
     Encode(postcard::Error),
     /// A reply, a message or a member's value does not decode as the expected type.
-    #[error("the value is of another type: {}", NotRead(.0))]
+    #[error("the value does not decode: {}", NotRead(.0))]
     Decode(postcard::Error),
     /// The process runs on another node.
     #[error("{0:?} runs on another node; make this request there")]

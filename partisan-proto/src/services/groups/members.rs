@@ -209,6 +209,14 @@ impl Value {
         Ok(read_whole(&self.0)?)
     }
 
+    /// Whether followers must hear of this value after `old`. Equal bytes with another fingerprint correct the type.
+    pub(super) fn is_change_from(&self, old: Option<&Self>) -> bool {
+        let has_trailer = |value: &Self| value.len() > value.len_without_trailer();
+        old.is_none_or(|old| {
+            self != old || (has_trailer(self) && has_trailer(old) && self.0 != old.0)
+        })
+    }
+
     pub(super) fn as_bytes(&self) -> &[u8] {
         &self.0
     }

@@ -458,14 +458,10 @@ impl GroupServer {
             return MemberReply::Full;
         }
 
-        // An equal value with another trailer is stored, because it may correct the type.
-        let stored = self.values.get(&member);
-        if stored.map(Value::as_bytes) != Some(value.as_bytes())
+        if value.is_change_from(self.values.get(&member))
             && !self.forwarders.contains(process.serial)
         {
-            if stored != Some(&value) {
-                self.followers.on_new_value(&member);
-            }
+            self.followers.on_new_value(&member);
             self.values.set(&mut self.records, cx.now(), cx.me(), member, value);
             self.schedule(cx, BATCH_DELAY, Task::BroadcastChanges);
         }

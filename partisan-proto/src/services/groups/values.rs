@@ -193,7 +193,7 @@ impl Values {
             // membership.
             if is_new && records.joined_at(Place::Group(group.clone()), process) == Some(joined) {
                 let member = (group, process);
-                if self.get(&member) != Some(&value) {
+                if value.is_change_from(self.get(&member)) {
                     changed.push(member.clone());
                 }
                 self.insert(member, value, number);

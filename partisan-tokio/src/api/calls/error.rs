@@ -30,7 +30,7 @@ pub enum RequestError {
     #[error("the request cannot be sent: {}", NotWritten(.0))]
     Encode(postcard::Error),
     /// The reply does not decode as the expected type.
-    #[error("the answer is of another type: {}", partisan_proto::types::NotRead(.0))]
+    #[error("the answer does not decode: {}", partisan_proto::types::NotRead(.0))]
     Decode(postcard::Error),
     /// The name of the function or process is not valid.
     #[error(transparent)]

@@ -3,10 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use partisan_proto::internals::driver::drop_trailer;
 use partisan_proto::processes::behaviour::{AsyncContext, AsyncServer, Protocol, ServerRef};
 use partisan_proto::processes::groups::{MAX_VALUE, Value};
-use partisan_proto::processes::keyed::KeyedProtocol;
 use partisan_proto::processes::topics::MAX_PUBLICATION;
 use partisan_proto::types::{ChannelOptions, Channels, MAX_REASON, write_whole};
 use partisan_proto::{Config, Duration, ProcessName};
@@ -253,16 +251,6 @@ fn an_offer_to_a_group_fills_a_frame() {
         })
         .await
     });
-}
-
-#[test]
-fn a_request_to_a_keyed_router_can_drop_its_trailer() {
-    let request = |has_trailer| {
-        let call = Blob { len: 100, has_trailer }.bytes();
-        KeyedProtocol::<Sink>::write_call("key", TIMEOUT, &call).unwrap()
-    };
-    assert_eq!(drop_trailer(&request(true)).map(|it| it.len()), Some(request(false).len()));
-    assert_eq!(drop_trailer(&request(false)), None);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::Engine;
 use super::gossip::deliver;
 use crate::config::Config;
 use crate::interface::oversize::drop_trailer;
-use crate::interface::{Broadcast, PeerRoutes, Routes};
+use crate::interface::{Broadcast, Routes};
 use crate::messaging::broadcast::burst::{Burst, Pace};
 use crate::messaging::broadcast::control::{is_control, make_direct, rebuilds_tree};
 use crate::messaging::broadcast::env::Env;
@@ -36,9 +36,13 @@ impl Engine {
             check_size(message, found.options.max_payload, cx.config.connections.max_frame)
         };
         let len = message.frame_len();
-        let is_too_long = |peer: &Arc<PeerRoutes>| len > peer.max_frame as usize;
-        if len > MIN_FRAME_LIMIT as usize && cx.routes.peers().any(is_too_long) {
-            message.payload = drop_trailer(&message.payload).unwrap_or(message.payload);
+        if len > MIN_FRAME_LIMIT as usize
+            && let Some(shorter) = drop_trailer(&message.payload)
+        {
+            let limits = len - (message.payload.len() - shorter.len())..len;
+            if cx.routes.peers().any(|peer| limits.contains(&(peer.max_frame as usize))) {
+                message.payload = shorter;
+            }
         }
         if let Err(error) = check_size(&message) {
             message.payload = drop_trailer(&message.payload).ok_or(error)?;
