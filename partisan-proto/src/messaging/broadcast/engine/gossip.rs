@@ -208,7 +208,7 @@ impl Engine {
             // A message that exceeds the peer's frame limit must not hold back the rest of its run.
             let max_frame = cx.routes.peer(node).map_or(0, |peer| peer.max_frame as usize);
             let fits = |message: &Arc<BroadcastMessage>| message.frame_len() <= max_frame;
-            for part in onward.for_peer(cx.routes, node).chunk_by(|a, b| fits(a) == fits(b)) {
+            for part in onward.for_peer(cx.routes, node).chunk_by(|a, b| fits(a) && fits(b)) {
                 let is_taken = match cached {
                     Some((offset, _)) => self.flow.push_or_queue(cx, &self.log, node, part, offset),
                     None => self.flow.push_now(cx, node, part),

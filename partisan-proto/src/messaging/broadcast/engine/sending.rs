@@ -14,7 +14,7 @@ use crate::messaging::broadcast::flow::{Admission, TICK};
 use crate::messaging::broadcast::handlers::{Handler, Handlers};
 use crate::messaging::broadcast::run::{Run, message_count, unbatched, with_next_hop};
 use crate::types::{CommandError, Instance, Instant, MessageId, NodeId};
-use crate::wire::{BroadcastMessage, MAX_KEY, MIN_FRAME_LIMIT};
+use crate::wire::{BroadcastMessage, MAX_KEY};
 
 impl Engine {
     /// Broadcasts a message of the application.
@@ -35,15 +35,6 @@ impl Engine {
         let check_size = |message: &BroadcastMessage| {
             check_size(message, found.options.max_payload, cx.config.connections.max_frame)
         };
-        let len = message.frame_len();
-        if len > MIN_FRAME_LIMIT as usize
-            && let Some(shorter) = drop_trailer(&message.payload)
-        {
-            let limits = len - (message.payload.len() - shorter.len())..len;
-            if cx.routes.peers().any(|peer| limits.contains(&(peer.max_frame as usize))) {
-                message.payload = shorter;
-            }
-        }
         if let Err(error) = check_size(&message) {
             message.payload = drop_trailer(&message.payload).ok_or(error)?;
             check_size(&message)?;

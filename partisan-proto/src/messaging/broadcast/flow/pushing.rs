@@ -11,6 +11,7 @@ use super::lanes::is_temporary;
 use super::link::Cursor;
 use super::serving::send_not_found;
 
+use crate::interface::oversize::drop_trailer;
 use crate::messaging::broadcast::control::{is_ephemeral, replayed};
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::log::Log;
@@ -36,7 +37,12 @@ impl FlowControl {
         let handler = run[0].target_handler();
         let lengths = run.iter().map(|message| message.frame_len());
         let max_frame_len = lengths.clone().max().unwrap_or_default();
-        let lane = self.lanes.select(cx, node, (id, handler), hops, max_frame_len)?;
+        let lane = match self.lanes.select(cx, node, (id, handler), hops, max_frame_len) {
+            Err(error @ CommandError::PayloadTooLarge { most, .. }) => {
+                return self.push(cx, node, &fit_by_dropping_trailers(run, most).ok_or(error)?);
+            }
+            lane => lane?,
+        };
 
         cx.counters.payloads += message_count(run) as u64;
         run.iter().for_each(|message| cx.send_on(lane, Frame::Broadcast(message.clone())));
@@ -315,4 +321,18 @@ impl FlowControl {
             self.start_ticking(cx);
         }
     }
+}
+
+/// Drops the trailers of the messages whose frames exceed `max_frame`. `None` if one of them is still too large.
+#[cold]
+fn fit_by_dropping_trailers(run: &Run, max_frame: usize) -> Option<Vec<Arc<BroadcastMessage>>> {
+    let fit = |message: &Arc<BroadcastMessage>| {
+        if message.frame_len() <= max_frame {
+            return Some(message.clone());
+        }
+        let payload = drop_trailer(&message.payload)?;
+        let shorter = BroadcastMessage { payload, ..BroadcastMessage::clone(message) };
+        (shorter.frame_len() <= max_frame).then(|| Arc::new(shorter))
+    };
+    run.iter().map(fit).collect()
 }

@@ -13,7 +13,6 @@ use alloc::vec::Vec;
 use super::FlowControl;
 use super::lanes::is_temporary;
 use super::link::Cursor;
-use crate::interface::oversize::drop_trailer;
 use crate::messaging::broadcast::control::replayed;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::log::Log;
@@ -215,24 +214,23 @@ impl FlowControl {
         cx: &mut Env<'_>,
         log: &Log,
         node: NodeId,
-        mut message: BroadcastMessage,
+        message: BroadcastMessage,
     ) {
-        // The store has encoded the value anew, so it may have a trailer that its broadcast had to drop.
-        if cx.routes.fits(node, message.frame_len()).is_err() {
-            message.payload = drop_trailer(&message.payload).unwrap_or(message.payload);
-        }
         let BroadcastMessage { id, handler, hops, .. } = message;
-        match self.lanes.select(cx, node, (id, handler), hops, message.frame_len()) {
-            Ok(_) if message.payload.len() >= LARGE_PAYLOAD => send_in_transit(cx, node, id),
-            Ok(_) => {}
-            Err(error) if is_temporary(&error) => cx.counters.held_back += 1,
-            Err(_) => send_not_found(cx, node, alloc::vec![id]),
+        if message.payload.len() >= LARGE_PAYLOAD
+            && self.lanes.select(cx, node, (id, handler), hops, message.frame_len()).is_ok()
+        {
+            send_in_transit(cx, node, id);
         }
 
-        if self.push(cx, node, &[Arc::new(message)]).is_ok() {
-            self.windows.open(log.cache(), id.origin, cx.now);
-            self.start_ticking(cx);
-            self.on_sent(cx, node, id.origin, (id.sequence, id.sequence));
+        match self.push(cx, node, &[Arc::new(message)]) {
+            Ok(_) => {
+                self.windows.open(log.cache(), id.origin, cx.now);
+                self.start_ticking(cx);
+                self.on_sent(cx, node, id.origin, (id.sequence, id.sequence));
+            }
+            Err(error) if is_temporary(&error) => cx.counters.held_back += 1,
+            Err(_) => send_not_found(cx, node, alloc::vec![id]),
         }
     }
 }

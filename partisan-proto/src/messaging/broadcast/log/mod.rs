@@ -157,7 +157,7 @@ impl Log {
     }
 }
 
-/// A hash that distinguishes messages with the same sequence number. A store may add or drop a trailer.
+/// A hash that distinguishes messages with the same sequence number. A copy may lack the trailer.
 fn hash_content(message: &BroadcastMessage) -> u64 {
     hash_payload(
         hash_payload(message.handler.as_u64(), &message.key),

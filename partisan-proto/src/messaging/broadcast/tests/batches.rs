@@ -10,7 +10,7 @@ use super::net::{Net, handler, message, ms};
 use super::runs::{delivered, send_fast, triangle};
 use crate::interface::PeerRoutes;
 use crate::services::groups::GROUP_HANDLER;
-use crate::types::{Bounded, Duration, HandlerId};
+use crate::types::{Bounded, Duration, HandlerId, without_trailer, write_checked};
 use crate::wire::{
     Announcement, BASELINE_FEATURES, BatchBuilder, BroadcastMessage, FEATURE_BROADCAST_BATCHES,
     Frame, MIN_FRAME_LIMIT, PlumtreeMessage,
@@ -90,6 +90,39 @@ fn a_message_above_a_peers_frame_limit_does_not_hold_back_the_rest_of_its_run() 
     net.advance(ms(15));
 
     assert_eq!(delivered(&net, 2), [message(7, 1).id, message(7, 3).id]);
+}
+
+#[test]
+fn each_hop_drops_a_trailer_that_exceeds_the_frame_limit_of_its_peer() {
+    let max_frame = MIN_FRAME_LIMIT as usize;
+    for is_push_lost in [false, true] {
+        let mut net = batching(4, &[(0, 1), (1, 2), (1, 3)]);
+        announce(&mut net, 2, true, MIN_FRAME_LIMIT);
+        net.filter =
+            Box::new(move |_, to, frame| !(is_push_lost && to == 2 && frame.has_payload()));
+        let mut builder = BatchBuilder::default();
+        let values = Vec::from_iter((max_frame - 70..max_frame - 10).map(|len| "x".repeat(len)));
+        values.iter().for_each(|value| builder.push(b"", &write_checked(value).unwrap()[..]));
+        let batch = builder.finish(message(7, 1).id, handler("default"), false);
+        let sent = Vec::from_iter(batch.unbatch());
+
+        net.forge_message(0, 1, batch);
+        net.advance(ms(15));
+        net.filter = Box::new(|_, _, _| true);
+        net.advance(Duration::from_secs(30));
+
+        let fit = |message: &BroadcastMessage| match message.frame_len().saturating_sub(max_frame) {
+            0 => Some(message.payload.to_vec()),
+            1..=6 => Some(without_trailer(&message.payload).to_vec()),
+            _ => None,
+        };
+        let received = |node: usize| {
+            let messages = net.peers[node].delivered[1..].iter().flat_map(|(_, it)| it.unbatch());
+            Vec::from_iter(messages.map(|message| message.payload.to_vec()))
+        };
+        assert!(received(2) == Vec::from_iter(sent.iter().filter_map(fit)), "{is_push_lost}");
+        assert!(received(3) == Vec::from_iter(sent.iter().map(|it| it.payload.to_vec())));
+    }
 }
 
 #[test]
