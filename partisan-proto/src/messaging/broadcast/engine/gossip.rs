@@ -129,7 +129,7 @@ impl Engine {
         }
 
         self.trees.remove_older_trees(last.origin);
-        let path = path(&self.trees, &self.flow, last.origin);
+        let path = path(&self.trees, &self.flow, last.origin, cx.now);
         let Expected { holders, shortest, is_from_anti_entropy } =
             self.repair.on_arrived(cx, self.log.seen(), path, from, run);
         // History and the messages of a supplier say nothing about the tree.

@@ -224,13 +224,14 @@ impl Engine {
 }
 
 /// What repair needs to know of the trees and of flow control.
-fn path<'a>(trees: &'a Trees, flow: &FlowControl, origin: Instance) -> Path<'a> {
+fn path<'a>(trees: &'a Trees, flow: &FlowControl, origin: Instance, now: Instant) -> Path<'a> {
     let windows = flow.windows();
     Path {
         origin,
         trees,
         supplier: windows.supplier(origin),
         is_busy: windows.is_busy(origin),
+        is_loaded: windows.is_loaded(origin, now),
         is_paced: windows.is_paced(origin),
     }
 }

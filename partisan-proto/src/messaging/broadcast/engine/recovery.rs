@@ -46,7 +46,7 @@ impl Engine {
                 }
                 for ihave in list {
                     self.check_own_number(cx, ihave.id.origin, ihave.id.sequence);
-                    let path = path(&self.trees, &self.flow, ihave.id.origin);
+                    let path = path(&self.trees, &self.flow, ihave.id.origin, cx.now);
                     self.repair.on_ihave(cx, self.log.seen_mut(), path, from, ihave);
                 }
             }
@@ -55,7 +55,7 @@ impl Engine {
                 self.repair.measure_holder(cx, self.log.seen(), from, &ranges);
                 for Range { origin, first, last } in ranges {
                     self.check_own_number(cx, origin, last);
-                    let path = path(&self.trees, &self.flow, origin);
+                    let path = path(&self.trees, &self.flow, origin, cx.now);
                     self.repair.on_holding(cx, self.log.seen(), path, from, (first, last));
                 }
                 match wants_reply {
@@ -148,7 +148,7 @@ impl Engine {
         self.check_own_number(cx, origin, progress.received);
         let previous = self.flow.acknowledged(from, origin);
         self.flow.on_progress(cx, &mut self.log, from, progress);
-        let path = path(&self.trees, &self.flow, origin);
+        let path = path(&self.trees, &self.flow, origin, cx.now);
         self.repair.on_progress(cx, self.log.seen_mut(), path, from, progress);
 
         // A neighbor that lags may still get what this node has given up. It does not announce that, because
@@ -181,7 +181,7 @@ impl Engine {
     /// Requests the overdue messages of an origin, and gives up the lost ones.
     pub(super) fn on_gap_due(&mut self, cx: &mut Env<'_>, origin: Instance) {
         // Without credit nothing is late or lost. Only messages below the acknowledgment can still arrive.
-        let mut path = path(&self.trees, &self.flow, origin);
+        let mut path = path(&self.trees, &self.flow, origin, cx.now);
         if let (0, _) = self.flow.credit(cx, &self.log, origin) {
             if path.is_paced || !self.repair.check_history_offered(self.log.seen(), origin) {
                 return self.repair.postpone(cx, origin);

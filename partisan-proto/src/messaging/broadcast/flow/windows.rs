@@ -109,6 +109,11 @@ impl Windows {
         self.all.get(&origin).is_some_and(|flow| flow.busy_at.is_some())
     }
 
+    /// Whether a busy origin still sends much. It also stays busy while neighbors fetch its earlier messages.
+    pub(crate) fn is_loaded(&self, origin: Instance, now: Instant) -> bool {
+        self.all.get(&origin).is_some_and(|flow| flow.busy_at.is_some() && !flow.is_quiet(now))
+    }
+
     /// Whether a full consumer on this node paces an origin.
     pub(crate) fn is_paced(&self, origin: Instance) -> bool {
         self.all.get(&origin).is_some_and(|flow| flow.consumer_credit.is_some())

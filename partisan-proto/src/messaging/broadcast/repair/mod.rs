@@ -75,6 +75,8 @@ pub(crate) struct Path<'a> {
     pub(crate) trees: &'a Trees,
     pub(crate) supplier: Option<Supplier>,
     pub(crate) is_busy: bool,
+    /// Whether it is busy and still sends much, so that its messages may be queued on their way.
+    pub(crate) is_loaded: bool,
     /// Whether this node itself holds the origin back, as for a full consumer.
     pub(crate) is_paced: bool,
 }

@@ -69,7 +69,8 @@ impl Repair {
     }
 
     /// Starts the wait for a message that a neighbor has announced. It is over at once if this node has
-    /// no parent in the tree, or if that neighbor is to push already: the IHAVE has crossed the GRAFT.
+    /// no parent in the tree, or if that neighbor is to push already: the message has passed it before the GRAFT
+    /// or the heartbeat that made the link eager, and the former path may not bring it any more.
     pub(super) fn await_announced(
         &mut self,
         cx: &Env<'_>,
@@ -83,14 +84,12 @@ impl Repair {
         let (_, tree) = path.trees.resolve(own, id.origin);
         let has_no_eager_path = match path.supplier {
             Some(supplier) => supplier.node == from,
-            None => tree.is_orphan(cx.me.instance) || tree.is_grafted(from),
+            // The former path may still have a whole window queued, which a request would duplicate.
+            None if path.is_loaded => tree.is_orphan(cx.me.instance) || tree.is_grafted(from),
+            None => tree.is_orphan(cx.me.instance) || tree.is_eager(from),
         };
 
         let Some(gap) = self.missing.get_mut(id.origin) else { return };
-        // A GRAFT makes the link of an orphan its parent, which does not count as grafted.
-        let is_asked = gap.fetch.as_ref().is_some_and(|fetch| fetch.source == from);
-        let has_no_eager_path =
-            has_no_eager_path || (is_asked && !path.is_busy && tree.is_eager(from));
         let Some(wait) = &mut gap.wait else { return };
         // IHAVEs that arrive together share the wait.
         if has_no_eager_path || wait.since == cx.now {

@@ -30,7 +30,14 @@ fn origin() -> Instance {
 }
 
 fn path(trees: &Trees) -> Path<'_> {
-    Path { origin: origin(), trees, supplier: None, is_busy: false, is_paced: false }
+    Path {
+        origin: origin(),
+        trees,
+        supplier: None,
+        is_busy: false,
+        is_loaded: false,
+        is_paced: false,
+    }
 }
 
 /// A node that misses messages of origin 7.

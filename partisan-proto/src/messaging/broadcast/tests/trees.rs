@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::net::{Net, ms, payloads};
 use crate::types::Bounded;
-use crate::wire::{Heartbeat, PlumtreeMessage};
+use crate::wire::{Announcement, Heartbeat, PlumtreeMessage};
 
 /// A graph of eight nodes with cycles.
 const GRAPH: [(usize, usize); 12] = [
@@ -82,6 +82,28 @@ fn the_last_eager_link_becomes_lazy_once_there_is_another() {
 
     send_heartbeat(&mut net, 2, 2, true);
     assert_eq!(eager(&net), [2]);
+}
+
+/// When a heartbeat changes the parent, a message may pass the new one too early and the old one too late.
+#[test]
+fn a_message_that_an_eager_link_only_announces_is_requested_at_once() {
+    for (announcer, is_eager) in [(0, true), (1, false)] {
+        let mut net = Net::new(3);
+        net.connect_all(&[(0, 1), (0, 2), (1, 2)]);
+        net.broadcast(0);
+        net.advance(ms(1_000));
+        assert_eq!(net.peers[2].engine().trees.shared().is_eager(net.id(announcer)), is_eager);
+        net.filter = alloc::boxed::Box::new(|_, to, _| to != 2);
+        let id = net.broadcast(0);
+        net.advance(ms(100));
+        net.filter = alloc::boxed::Box::new(|_, _, _| true);
+
+        let ihave = Announcement { id, hops: 1, own: false, subject: None };
+        net.forge(announcer, 2, PlumtreeMessage::IHave(Bounded::of_one(ihave)));
+        net.advance(ms(25));
+
+        assert_eq!(net.peers[2].has(id), is_eager);
+    }
 }
 
 /// The initial heartbeat on the new link has no `parent` flag, and must not undo the GRAFT.
