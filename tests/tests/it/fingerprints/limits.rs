@@ -9,10 +9,11 @@ use partisan_proto::processes::topics::MAX_PUBLICATION;
 use partisan_proto::types::{ChannelOptions, Channels, MAX_REASON, write_whole};
 use partisan_proto::{Config, Duration, ProcessName};
 use partisan_sim::services::{Simulation, Sweep};
+use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::messaging::{Broadcast, Overflow, SendReliable};
 use partisan_tokio::process::{Input, SpawnOptions};
 use partisan_tokio::testing::LocalCluster;
-use partisan_tokio::{Node, SendOptions, Settings, TopicEvent};
+use partisan_tokio::{Keyed, KeyedOptions, Node, SendOptions, Settings, TopicEvent};
 use serde::{Serialize, Serializer};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
@@ -248,6 +249,27 @@ fn an_offer_to_a_group_fills_a_frame() {
             group.offer(&blob, &SendOptions::default()).await?;
             let Some(Input::Message(message)) = member.recv().await else { return Ok(false) };
             Ok(message.decode::<Bytes>()? == blob.bytes())
+        })
+        .await
+    });
+}
+
+#[test]
+fn a_keyed_call_that_has_to_find_its_server_fills_a_frame() {
+    sweep(MAX_FRAME, async |client, home| {
+        let voters = LeaseOptions::new(&[home.name()]);
+        let options = KeyedOptions::new("sinks")?;
+        let (casts, _received) = unbounded_channel();
+        let leases = home.leases(voters.clone()).await?;
+        let _host = Keyed::start(&leases, options.clone(), move |_| Sink(casts.clone())).await?;
+        client.leases(voters).await?;
+        let sinks = Keyed::<Sink>::client(client, options).await?;
+        sinks.call_with("first", &Bytes::new(), 3 * TIMEOUT).await?;
+
+        let mut keys = 100..;
+        assert_same_limit("keyed", LENGTHS, async |blob| {
+            let key = keys.next().ok_or("no key")?.to_string();
+            Ok(sinks.call(&key, &blob.bytes()).await.is_ok())
         })
         .await
     });

@@ -266,14 +266,27 @@ fn topics_groups_presence_and_broadcasts_agree_with_the_table() {
 
 #[test]
 fn a_value_of_presence_can_be_corrected_to_another_type_with_the_same_bytes() {
-    sweep(async |client, _| {
+    sweep(async |client, home| {
         let user = client.attach(SpawnOptions::default()).await?;
-        let group = client.group("users").await?;
-        group.join_with(user.id(), &21_i32).await?;
-        assert!(group.values::<u32>().await.is_err());
+        let groups = [client.group("users").await?, home.group("users").await?];
+        let mut followers = [groups[0].changes().await?, groups[1].changes().await?];
+        let mut drain = async || {
+            let mut counts = [0; 2];
+            for (changes, count) in followers.iter_mut().zip(&mut counts) {
+                while tokio::time::timeout(TIMEOUT, changes.recv()).await.is_ok() {
+                    *count += 1;
+                }
+            }
+            counts
+        };
+        groups[0].join_with(user.id(), &21_i32).await?;
+        drain().await;
+        assert!(groups[1].values::<u32>().await.is_err());
 
-        group.join_with(user.id(), &42_u32).await?;
-        assert_eq!(group.values::<u32>().await?.len(), 1);
+        groups[0].join_with(user.id(), &42_u32).await?;
+
+        assert_eq!(drain().await, [1, 1]);
+        assert_eq!(groups[1].values::<u32>().await?.len(), 1);
         Ok(())
     });
 }
