@@ -17,7 +17,9 @@ impl<P: Protocol> Protocol for OfLibrary<P> {
     type Reply = P::Reply;
     type Cast = Never;
 
-    const __IS_OF_LIBRARY: bool = true;
+    fn __is_of_library() -> bool {
+        true
+    }
 }
 
 /// Calls a server of the same node, which takes the names in the call as they are.

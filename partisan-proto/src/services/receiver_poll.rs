@@ -31,7 +31,9 @@ impl Protocol for ReceiverPoll {
     type Reply = Vec<Serial>;
     type Cast = Never;
 
-    const __IS_OF_LIBRARY: bool = true;
+    fn __is_of_library() -> bool {
+        true
+    }
 }
 
 impl ReceiverPoll {

@@ -212,7 +212,9 @@ impl<S: Protocol> Protocol for Locked<S> {
     type Reply = S::Reply;
     type Cast = S::Cast;
 
-    const __IS_OF_LIBRARY: bool = S::__IS_OF_LIBRARY;
+    fn __is_of_library() -> bool {
+        S::__is_of_library()
+    }
 }
 
 impl<S: GenServer + Sync> GenServer for Locked<S> {

@@ -1,5 +1,7 @@
 //! Logs the values that do not decode, where the application may not see the cause.
 
+use std::panic::RefUnwindSafe;
+
 use parking_lot::Mutex;
 use partisan_proto::types::ReadError;
 
@@ -9,6 +11,9 @@ use super::panics::caught;
 /// Limits the warnings for each expected type.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals(Mutex<LogLimit>);
+
+// A subscriber has one, and a panic cannot leave the limit in a state that matters.
+impl RefUnwindSafe for Refusals {}
 
 impl Refusals {
     #[cold]

@@ -38,13 +38,22 @@ pub trait Protocol: 'static {
 
     /// Whether this is a protocol of the library, whose messages have no trailer.
     #[doc(hidden)]
-    const __IS_OF_LIBRARY: bool = false;
+    #[inline]
+    fn __is_of_library() -> bool
+    where
+        Self: Sized,
+    {
+        false
+    }
 
     /// Encodes a call. A protocol whose calls enclose those of another one keeps their trailer inside.
     #[doc(hidden)]
     #[inline]
-    fn __write_call(call: &Self::Call) -> Result<Bytes, postcard::Error> {
-        envelope::call(call, TypeOwner::new(Self::__IS_OF_LIBRARY))
+    fn __write_call(call: &Self::Call) -> Result<Bytes, postcard::Error>
+    where
+        Self: Sized,
+    {
+        envelope::call(call, TypeOwner::new(Self::__is_of_library()))
     }
 }
 
@@ -278,7 +287,7 @@ impl<P: Protocol> ServerRef<P> {
         cast: &P::Cast,
         store: fn(&[u8]) -> Bytes,
     ) -> Result<Bytes, postcard::Error> {
-        envelope::cast(cast, TypeOwner::new(P::__IS_OF_LIBRARY), store)
+        envelope::cast(cast, TypeOwner::new(P::__is_of_library()), store)
     }
 
     /// Decodes a reply.

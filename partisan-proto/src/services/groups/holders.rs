@@ -38,7 +38,9 @@ impl Protocol for HolderCheck {
     type Reply = GroupReply;
     type Cast = Never;
 
-    const __IS_OF_LIBRARY: bool = true;
+    fn __is_of_library() -> bool {
+        true
+    }
 }
 
 impl HolderCheck {

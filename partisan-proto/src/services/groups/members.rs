@@ -34,7 +34,9 @@ impl Protocol for MemberProtocol {
     type Reply = MemberReply;
     type Cast = Never;
 
-    const __IS_OF_LIBRARY: bool = true;
+    fn __is_of_library() -> bool {
+        true
+    }
 }
 
 /// A [`MemberRequest`] with a tag byte that distinguishes it from a [`GroupCall`](super::GroupCall).

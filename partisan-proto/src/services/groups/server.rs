@@ -547,7 +547,9 @@ impl Protocol for GroupServer {
     type Reply = GroupReply;
     type Cast = GroupNews;
 
-    const __IS_OF_LIBRARY: bool = true;
+    fn __is_of_library() -> bool {
+        true
+    }
 }
 
 impl GenServer for GroupServer {

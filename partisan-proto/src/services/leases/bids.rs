@@ -60,7 +60,9 @@ impl Protocol for HolderCall {
     type Reply = LeaseReply;
     type Cast = Never;
 
-    const __IS_OF_LIBRARY: bool = true;
+    fn __is_of_library() -> bool {
+        true
+    }
 }
 
 impl HolderCall {

@@ -516,7 +516,9 @@ impl Protocol for LeaseServer {
     type Reply = LeaseReply;
     type Cast = Never;
 
-    const __IS_OF_LIBRARY: bool = true;
+    fn __is_of_library() -> bool {
+        true
+    }
 }
 
 impl GenServer for LeaseServer {

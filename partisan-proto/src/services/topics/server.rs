@@ -420,7 +420,9 @@ impl Protocol for TopicServer {
     type Reply = TopicReply;
     type Cast = Never;
 
-    const __IS_OF_LIBRARY: bool = true;
+    fn __is_of_library() -> bool {
+        true
+    }
 }
 
 impl GenServer for TopicServer {

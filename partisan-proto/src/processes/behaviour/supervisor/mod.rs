@@ -278,5 +278,7 @@ impl Protocol for Supervisor {
     /// A supervisor accepts no casts.
     type Cast = Never;
 
-    const __IS_OF_LIBRARY: bool = true;
+    fn __is_of_library() -> bool {
+        true
+    }
 }

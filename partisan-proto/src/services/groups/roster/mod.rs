@@ -102,7 +102,9 @@ impl Protocol for RosterCall {
     type Reply = Vec<RosterEntry>;
     type Cast = Never;
 
-    const __IS_OF_LIBRARY: bool = true;
+    fn __is_of_library() -> bool {
+        true
+    }
 }
 
 impl RosterCall {
