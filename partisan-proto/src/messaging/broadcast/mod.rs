@@ -44,7 +44,8 @@
 //! - The library's own servers broadcast rarely, so they use cheaper rules (`control.rs`).
 //!
 //! Erlang's Partisan repeats each IHAVE until it is acknowledged, and grafts at once. Here an IHAVE
-//! is sent once because sessions are reliable, and a GRAFT waits for a timeout, as in the paper.
+//! is sent once because sessions are reliable, and a GRAFT waits for a timeout, as in the paper. It
+//! does not wait if the node has no parent, or if the IHAVE came on a link that should have pushed.
 //!
 //! # Bursts
 //!

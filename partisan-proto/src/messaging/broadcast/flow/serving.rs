@@ -217,9 +217,9 @@ impl FlowControl {
         message: BroadcastMessage,
     ) {
         let BroadcastMessage { id, handler, hops, .. } = message;
-        if message.payload.len() >= LARGE_PAYLOAD
-            && self.lanes.select(cx, node, (id, handler), hops, message.frame_len()).is_ok()
-        {
+        // Not the length of the frame, which may fit once it has dropped its trailer.
+        let len = message.payload.len();
+        if len >= LARGE_PAYLOAD && self.lanes.select(cx, node, (id, handler), hops, len).is_ok() {
             send_in_transit(cx, node, id);
         }
 

@@ -3,7 +3,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::net::{Net, ms, payloads};
+use super::net::{Net, handler, ms, payloads};
+use super::runs::triangle;
 use crate::types::Bounded;
 use crate::wire::{Announcement, Heartbeat, PlumtreeMessage};
 
@@ -87,12 +88,11 @@ fn the_last_eager_link_becomes_lazy_once_there_is_another() {
 /// When a heartbeat changes the parent, a message may pass the new one too early and the old one too late.
 #[test]
 fn a_message_that_an_eager_link_only_announces_is_requested_at_once() {
-    for (announcer, is_eager) in [(0, true), (1, false)] {
-        let mut net = Net::new(3);
-        net.connect_all(&[(0, 1), (0, 2), (1, 2)]);
-        net.broadcast(0);
-        net.advance(ms(1_000));
-        assert_eq!(net.peers[2].engine().trees.shared().is_eager(net.id(announcer)), is_eager);
+    // Node 0 is the parent of node 2. Under load, the former path may still have the message queued.
+    for (announcer, load, is_requested) in [(0, 0, true), (1, 0, false), (0, 64 << 10, false)] {
+        let mut net = triangle();
+        net.try_broadcast(0, handler("default"), &alloc::vec![0; load]).unwrap();
+        net.advance(ms(100));
         net.filter = alloc::boxed::Box::new(|_, to, _| to != 2);
         let id = net.broadcast(0);
         net.advance(ms(100));
@@ -102,7 +102,7 @@ fn a_message_that_an_eager_link_only_announces_is_requested_at_once() {
         net.forge(announcer, 2, PlumtreeMessage::IHave(Bounded::of_one(ihave)));
         net.advance(ms(25));
 
-        assert_eq!(net.peers[2].has(id), is_eager);
+        assert_eq!(net.peers[2].has(id), is_requested, "{announcer}, {load}");
     }
 }
 
