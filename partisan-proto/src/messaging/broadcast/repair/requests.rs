@@ -69,8 +69,8 @@ impl Repair {
     }
 
     /// Starts the wait for a message that a neighbor has announced. It is over at once if this node has
-    /// no parent in the tree, or if that neighbor is to push already: the message has passed it before the GRAFT
-    /// or the heartbeat that made the link eager, and the former path may not bring it any more.
+    /// no parent in the tree, or if that neighbor is to push already: the IHAVE has crossed the GRAFT, or
+    /// the heartbeat that made it the parent.
     pub(super) fn await_announced(
         &mut self,
         cx: &Env<'_>,
@@ -84,13 +84,23 @@ impl Repair {
         let (_, tree) = path.trees.resolve(own, id.origin);
         let has_no_eager_path = match path.supplier {
             Some(supplier) => supplier.node == from,
-            // The former path may still have a whole window queued, which a request would duplicate.
-            None if path.is_loaded => tree.is_orphan(cx.me.instance) || tree.is_grafted(from),
-            None => tree.is_orphan(cx.me.instance) || tree.is_eager(from),
+            None => tree.is_orphan(cx.me.instance) || tree.is_grafted(from),
         };
 
         let Some(gap) = self.missing.get_mut(id.origin) else { return };
+        // A GRAFT makes the link of an orphan its parent, which does not count as grafted.
+        let is_asked = gap.fetch.as_ref().is_some_and(|fetch| fetch.source == from);
+        let has_no_eager_path =
+            has_no_eager_path || (is_asked && !path.is_busy && tree.is_eager(from));
         let Some(wait) = &mut gap.wait else { return };
+        // Race: a message can pass a new parent too early, and the former one too late. Under load, the former one may
+        // still have a whole window queued. A backlog keeps its wait, and so do the library's rare broadcasts.
+        let has_missed_both_parents = tree.is_parent(from)
+            && path.supplier.is_none()
+            && !path.is_loaded
+            && wait.first == id.sequence
+            && seen.traffic(id.origin).is_some();
+        let has_no_eager_path = has_no_eager_path || has_missed_both_parents;
         // IHAVEs that arrive together share the wait.
         if has_no_eager_path || wait.since == cx.now {
             wait.last = wait.last.max(id.sequence);

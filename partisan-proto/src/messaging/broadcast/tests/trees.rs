@@ -87,7 +87,7 @@ fn the_last_eager_link_becomes_lazy_once_there_is_another() {
 
 /// When a heartbeat changes the parent, a message may pass the new one too early and the old one too late.
 #[test]
-fn a_message_that_an_eager_link_only_announces_is_requested_at_once() {
+fn a_message_that_the_parent_only_announces_is_requested_at_once() {
     // Node 0 is the parent of node 2. Under load, the former path may still have the message queued.
     for (announcer, load, is_requested) in [(0, 0, true), (1, 0, false), (0, 64 << 10, false)] {
         let mut net = triangle();

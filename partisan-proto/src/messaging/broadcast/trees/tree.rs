@@ -100,6 +100,10 @@ impl Tree {
         self.index(node).is_ok_and(|index| self.branches[index].eager)
     }
 
+    pub(crate) fn is_parent(&self, node: NodeId) -> bool {
+        self.parent == Some(node)
+    }
+
     pub(crate) fn has_link(&self, node: NodeId) -> bool {
         self.index(node).is_ok()
     }
