@@ -217,6 +217,12 @@ impl Application for Trial {
         if world.violations().is_empty() {
             self.check_final_state(world);
         }
+
+        // The cluster is idle only once the trees of its writers have expired, because those send heartbeats.
+        let deadline = world.now() + broadcast::forgotten_after(&world.config().broadcast);
+        while world.now() < deadline && broadcast::leak(world).is_some() {
+            world.run_for(CALL_TIMEOUT);
+        }
     }
 }
 

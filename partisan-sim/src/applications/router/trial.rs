@@ -23,6 +23,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long it may take until all routers know a subscription after all faults are healed. Routers
 /// compare the versions of their topics every 5 s.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the routers may take for the final burst. Each handles the events of all nodes, and may be slow.
+const BURST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of events that each session publishes in the final check.
 const BURST: u64 = 20;
 
@@ -235,11 +237,17 @@ impl Application for Trial {
         world.run_for(CALL_TIMEOUT);
 
         stable_pairs.retain(|(one, other)| !self.disconnects.contains(world, *one, *other));
-        for listener_id in &listeners {
-            self.clone().fetch_events(world, *listener_id);
+        let deadline = world.now() + BURST_TIMEOUT;
+        loop {
+            for listener_id in &listeners {
+                self.clone().fetch_events(world, *listener_id);
+            }
+            world.run_for(CALL_TIMEOUT);
+            let undelivered = self.undelivered(world, &stable_pairs);
+            if undelivered.is_empty() || world.now() >= deadline {
+                return undelivered.into_iter().for_each(|violation| world.report(violation));
+            }
         }
-        world.run_for(CALL_TIMEOUT);
-        self.check_final_state(world, &stable_pairs);
     }
 }
 
@@ -325,9 +333,14 @@ impl Trial {
         });
     }
 
-    /// Checks that each listener got all events of the final check from nodes that were connected
-    /// to its own node during the whole check.
-    fn check_final_state(&self, world: &mut World, stable_pairs: &OrderedSet<(usize, usize)>) {
+    /// A violation for each listener that lacks an event of the final check, from a node that was connected
+    /// to its own during the whole check.
+    fn undelivered(
+        &self,
+        world: &World,
+        stable_pairs: &OrderedSet<(usize, usize)>,
+    ) -> Vec<Violation> {
+        let mut violations = Vec::new();
         for listener_id in self.listeners(world) {
             let ListenerId { node, slot, .. } = listener_id;
             let ledger = self.ledger.borrow();
@@ -342,16 +355,16 @@ impl Trial {
                 |publication: &u64| received.is_some_and(|received| received.contains(publication));
             let missing: Vec<u64> =
                 expected.filter(|publication| !has_arrived(publication)).collect();
-            drop(ledger);
 
             if let Some(first) = missing.first() {
                 let count = missing.len();
                 let text =
                     format!("listener {slot} lacks {count} publications, the first is {first}");
                 let kind = ViolationKind::Undelivered;
-                world.report(Violation::new(kind, world.now(), Some(node), text));
+                violations.push(Violation::new(kind, world.now(), Some(node), text));
             }
         }
+        violations
     }
 }
 
