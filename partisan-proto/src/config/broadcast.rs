@@ -49,8 +49,8 @@ pub struct BroadcastConfig {
     #[serde(with = "duration_text")]
     pub announce_interval: Duration,
     /// How long a node waits for an announced message before it requests it with a graft. This is
-    /// the initial value, until the node has measured the usual delay. The node does not wait if the
-    /// tree has changed, so that no neighbor will push the message. A neighbor that is asked for
+    /// the initial value, until the node has measured the usual delay. The node may skip the wait if
+    /// its parent in the tree has only announced the next message. A neighbor that is asked for
     /// the messages of a busy sender always gets at least this long to reply. Default 500 ms. It must not be zero.
     #[serde(with = "duration_text")]
     pub graft_timeout: Duration,

@@ -45,7 +45,7 @@
 //!
 //! Erlang's Partisan repeats each IHAVE until it is acknowledged, and grafts at once. Here an IHAVE
 //! is sent once because sessions are reliable, and a GRAFT waits for a timeout, as in the paper. It
-//! does not wait if the node has no parent, or if a neighbor that should push has only announced the next message.
+//! does not wait if the node has no parent, or if its parent has only announced the next message of a quiet sender.
 //!
 //! # Bursts
 //!

@@ -94,7 +94,8 @@ impl Repair {
             has_no_eager_path || (is_asked && !path.is_busy && tree.is_eager(from));
         let Some(wait) = &mut gap.wait else { return };
         // Race: a message can pass a new parent too early, and the former one too late. Under load, the former one may
-        // still have a whole window queued. A backlog keeps its wait, and so do the library's rare broadcasts.
+        // still have a whole window queued. A backlog keeps its wait, and so does an origin without known
+        // application traffic, whose messages are mostly the library's.
         let has_missed_both_parents = tree.is_parent(from)
             && path.supplier.is_none()
             && !path.is_loaded

@@ -106,6 +106,23 @@ fn a_message_that_the_parent_only_announces_is_requested_at_once() {
     }
 }
 
+#[test]
+fn an_announcement_of_the_parent_does_not_end_the_wait_for_earlier_messages() {
+    let mut net = triangle();
+    net.filter = alloc::boxed::Box::new(|_, to, _| to != 2);
+    let ids = [net.broadcast(0), net.broadcast(0)];
+    net.advance(ms(100));
+    net.filter = alloc::boxed::Box::new(|_, _, _| true);
+
+    for (announcer, id) in [(1, ids[0]), (0, ids[1])] {
+        let ihave = Announcement { id, hops: 1, own: false, subject: None };
+        net.forge(announcer, 2, PlumtreeMessage::IHave(Bounded::of_one(ihave)));
+    }
+    net.advance(ms(25));
+
+    assert_eq!(net.counters().grafts, 0);
+}
+
 /// The initial heartbeat on the new link has no `parent` flag, and must not undo the GRAFT.
 #[test]
 fn a_node_that_reconnects_by_one_link_joins_the_tree_at_once() {
