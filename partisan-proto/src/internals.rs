@@ -29,7 +29,7 @@ pub mod driver {
     pub use crate::connections::records::RecordFrame;
     pub use crate::interface::held::HeldSenders;
     pub use crate::interface::oversize::drop_trailer;
-    pub use crate::messaging::delivery::budget::Budget;
+    pub use crate::messaging::delivery::budget::{Account, Budget};
     pub use crate::messaging::for_drivers::fast_path;
     pub use crate::types::usage::{TimedUsage, USAGE_CHECK_INTERVAL, Usage, Verdict};
 }

@@ -38,7 +38,8 @@ pub struct DeliveryConfig {
     #[serde(with = "duration_text")]
     pub acknowledge_after: Duration,
     /// The maximum number of unacknowledged messages for one node, 1 to 16,777,216. All nodes share twice
-    /// as many, and each gets at most as many as are still free. Default 65,536.
+    /// as many, and each gets at most as many as are still free. Beside a full mailbox, the node's other
+    /// mailboxes may add a fifth. Default 65,536.
     pub max_outstanding: usize,
     /// The maximum total payload size of unacknowledged messages for one node, 1 KiB to 1 TiB. It is
     /// shared like [`max_outstanding`](Self::max_outstanding). It also bounds

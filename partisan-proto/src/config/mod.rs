@@ -22,7 +22,7 @@
 //! | node, for mailbox overflow | 256 MiB | `driver.overflow_bytes` |
 //! | node, for the event loop's input | 16 MiB | `driver.loop_bytes` |
 //! | node, for broadcasts | 18 MiB in the cache, about as much for the unacknowledged broadcasts of other nodes, and 19 MiB for its own. It can be more in rare cases. | `broadcast.cache.bytes` |
-//! | node, for unacknowledged messages | 128 MiB, of which one peer gets at most half | `delivery.max_outstanding_bytes` |
+//! | node, for unacknowledged messages | 128 MiB, of which one peer gets at most three fifths | `delivery.max_outstanding_bytes` |
 //!
 //! A queued message can keep its whole read buffer alive, so in the worst case a mailbox takes eight times the size of
 //! its messages.

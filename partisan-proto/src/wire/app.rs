@@ -30,6 +30,10 @@ pub enum Destination {
 pub struct DestinationName(Bytes);
 
 impl DestinationName {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     fn checked(bytes: Bytes) -> Option<Self> {
         let fits = (1..=255).contains(&bytes.len()) && core::str::from_utf8(&bytes).is_ok();
         fits.then_some(Self(bytes))

@@ -1,13 +1,14 @@
 //! Acknowledged messages, which are retransmitted until the receiver acknowledges them.
 
 use bytes::Bytes;
-use partisan_proto::internals::driver::Budget;
+use partisan_proto::internals::driver::{Account, Budget};
 use partisan_proto::types::LabelId;
 use partisan_proto::{Answer, Command, CommandError, SendReliable};
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::Node;
 use crate::driver::reliable::DeliveryHandle;
+use crate::driver::reliable::{Awaited, Place, Reserved};
 use crate::types::error::{NodeError, SendError};
 
 /// # Acknowledged messages
@@ -81,8 +82,8 @@ impl Node {
     pub async fn begin_reliable(&self, send: SendReliable) -> Result<DeliveryHandle, SendError> {
         {
             let slot = self.driver.intake.reserve().await?;
-            let fits =
-                !slot.has_line(send.to) && slot.check(&self.config().delivery, &send).is_ok();
+            let to = Account::new(send.to, &send.destination);
+            let fits = slot.admits(&self.config().delivery, to, send.payload.len());
             // A local message without a label is delivered at once, so no limit applies to it.
             if fits || send.to == self.id && send.label.is_none() {
                 return Ok(slot.add(send));
@@ -91,17 +92,55 @@ impl Node {
         Box::pin(self.begin_with_room(send)).await
     }
 
-    /// Waits for room in the receiver's share, behind earlier senders.
+    /// Waits for room in the receiver's share or in its reserve, behind earlier senders.
     async fn begin_with_room(&self, mut send: SendReliable) -> Result<DeliveryHandle, SendError> {
         let (intake, config) = (&self.driver.intake, &self.config().delivery);
         let began = Instant::now();
         let deadline = began + send.expires.unwrap_or(config.expire_after).min(config.expire_after);
-        let place = intake.line_up(send.to);
+        let to = Account::new(send.to, &send.destination);
+        let size = send.payload.len();
+
+        let place = intake.line_up(Awaited::Mailbox(to));
         let Ok(_first) = timeout_at(deadline, place.first()).await else {
-            // If this message fits, a larger one ahead of it still waits.
-            let (node, limit) = (send.to, config.max_outstanding_bytes);
-            intake.reserve().await?.check(config, &send)?;
-            return Err(CommandError::TooManyOutstandingBytes { node, limit }.into());
+            return Err(self.refusal_in_line(to, size).await);
+        };
+        let node_place = intake.line_up(Awaited::Node(send.to));
+        let slot = tokio::select! {
+            biased;
+            slot = self.room_in_reserve(&place, to, size) => slot,
+            slot = self.room_in_share(&node_place, to, size, deadline) => slot,
+        };
+        send.expires = send.expires.map(|it| it.saturating_sub(began.elapsed()));
+        Ok(slot?.add(send))
+    }
+
+    async fn room_in_reserve(
+        &self,
+        place: &Place<'_>,
+        to: Account,
+        size: usize,
+    ) -> Result<Reserved<'_>, SendError> {
+        loop {
+            {
+                let slot = self.driver.intake.reserve().await?;
+                if slot.budget().fits_reserve(&self.config().delivery, to, size) {
+                    return Ok(slot);
+                }
+            }
+            place.progress().await;
+        }
+    }
+
+    async fn room_in_share(
+        &self,
+        place: &Place<'_>,
+        to: Account,
+        size: usize,
+        deadline: Instant,
+    ) -> Result<Reserved<'_>, SendError> {
+        let (intake, config) = (&self.driver.intake, &self.config().delivery);
+        let Ok(_first) = timeout_at(deadline, place.first()).await else {
+            return Err(self.refusal_in_line(to, size).await);
         };
 
         loop {
@@ -109,23 +148,34 @@ impl Node {
             let (room, mut routes) = (intake.room.notified(), self.driver.version.subscribe());
             let refusal = {
                 let slot = intake.reserve().await?;
-                let Err(refusal) = slot.check(config, &send) else {
-                    send.expires = send.expires.map(|it| it.saturating_sub(began.elapsed()));
-                    return Ok(slot.add(send));
-                };
+                let Err(refusal) = slot.budget().check(config, to, size) else { return Ok(slot) };
                 refusal
             };
 
             let changed = async {
                 tokio::select! { biased; () = room => {}, _ = routes.changed() => {} }
             };
-            let size = send.payload.len();
             let should_wait =
-                Budget::should_wait(config, &self.driver.published.load().routes, send.to, size);
+                Budget::should_wait(config, &self.driver.published.load().routes, to.node(), size);
             if !should_wait || timeout_at(deadline, changed).await.is_err() {
                 return Err(refusal.into());
             }
         }
+    }
+
+    /// The error of a message whose time has run out behind other senders.
+    async fn refusal_in_line(&self, to: Account, size: usize) -> SendError {
+        let config = &self.config().delivery;
+        let verdict = match self.driver.intake.reserve().await {
+            Ok(slot) => slot.budget().check(config, to, size),
+            Err(stopped) => return stopped,
+        };
+        // If this message fits, a larger one ahead of it still waits.
+        let limit = config.max_outstanding_bytes;
+        verdict
+            .err()
+            .unwrap_or(CommandError::TooManyOutstandingBytes { node: to.node(), limit })
+            .into()
     }
 
     /// Returns the causal history that this node's future messages with this label depend on. The

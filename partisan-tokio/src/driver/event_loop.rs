@@ -23,6 +23,7 @@ use partisan_proto::connections::PeerInfo;
 use partisan_proto::driver::mailbox::INBOX_GRACE;
 use partisan_proto::driver::queues::{Burst, Pace};
 use partisan_proto::interface::{ExchangeInfo, QuestionId, Response, TlsBinding};
+use partisan_proto::internals::driver::Account;
 use partisan_proto::internals::driver::TimedUsage;
 use partisan_proto::internals::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::internals::wire::{BroadcastRun, ReliableRun};
@@ -406,7 +407,8 @@ impl EventLoop {
             self.on_event(event, &mut handled);
         }
         for (send, outcome) in work.messages.drain(..) {
-            let sink = ReplySink::Delivery(outcome, (send.to, send.payload.len()));
+            let account = Account::new(send.to, &send.destination);
+            let sink = ReplySink::Delivery(outcome, (account, send.payload.len()));
             self.send_message(Command::SendReliable(Box::new(send)), sink);
         }
         for request in work.requests.drain(..) {

@@ -32,6 +32,9 @@
 //! toward `expire_after`. It fails with `TooManyOutstanding` or `TooManyOutstandingBytes` if that node is down, or if
 //! the wait itself lasts that long. If the message sets `expires`, that time covers both the wait and the delivery.
 //!
+//! A full mailbox pauses only its own senders, because a share has a reserve of up to a fifth for the node's mailboxes
+//! that hold little. Each of them gets one message, or up to an eighth of what is free there.
+//!
 //! # Causal order
 //!
 //! Causal messages are acknowledged too. Messages with the same label and receiver are delivered in

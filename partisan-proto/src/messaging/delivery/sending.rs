@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use core::ops::{ControlFlow, RangeInclusive};
 
 use super::Deliveries;
+use super::budget::Account;
 use super::outgoing::{Outgoing, Outstanding};
 use super::stamp::Stamp;
 use crate::interface::{
@@ -28,8 +29,9 @@ impl Deliveries {
         cx: &Context<'_>,
         send: &SendReliable,
     ) -> Result<(), CommandError> {
-        self.budget.check(&cx.config.delivery, send.to, send.payload.len())?;
-        self.budget.add(send.to, send.payload.len());
+        let account = Account::new(send.to, &send.destination);
+        self.budget.check(&cx.config.delivery, account, send.payload.len())?;
+        self.budget.add(account, send.payload.len());
         Ok(())
     }
 
@@ -45,7 +47,7 @@ impl Deliveries {
     ) {
         let to = send.to;
         if is_reserved {
-            self.budget.remove(to, 1, send.payload.len());
+            self.budget.remove(Account::new(to, &send.destination), 1, send.payload.len());
         }
         let may_relay = send.relay;
         if let Err(error) = self.check(cx, &send) {
@@ -125,8 +127,9 @@ impl Deliveries {
         is_reserved: bool,
     ) -> Result<u64, CommandError> {
         let config = &cx.config.delivery;
+        let account = Account::new(send.to, &send.destination);
         if !is_reserved {
-            self.budget.check(config, send.to, send.payload.len())?;
+            self.budget.check(config, account, send.payload.len())?;
         }
 
         let lifetime = send.expires.unwrap_or(config.expire_after).min(config.expire_after);
@@ -136,7 +139,7 @@ impl Deliveries {
         };
 
         // Nothing can fail from here on.
-        self.budget.add(send.to, send.payload.len());
+        self.budget.add(account, send.payload.len());
         self.counters.sent += 1;
         let causal = order.map(|(label, peer)| self.stamp(cx, label, peer));
         let outgoing = self.outgoing.entry(send.to).or_insert_with(|| Outgoing::after(self.used));
@@ -341,15 +344,14 @@ impl Deliveries {
         error: Option<&CommandError>,
     ) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
-        let (mut messages, mut bytes) = (0, 0);
         for sequence in numbers {
             if error.is_some() {
                 outgoing.skip(*sequence, cx.now, &cx.config.delivery);
             }
 
             outgoing.remove(*sequence, |message| {
-                messages += 1;
-                bytes += message.payload.len();
+                let account = Account::new(to, &message.destination);
+                self.budget.remove(account, 1, message.payload.len());
                 if let Some(stamp) = &message.causal
                     && let Some(causal) = self.labels.get_mut(&stamp.label)
                 {
@@ -365,9 +367,6 @@ impl Deliveries {
                 };
                 cx.reply(message.ticket, result);
             });
-        }
-        if messages > 0 {
-            self.budget.remove(to, messages, bytes);
         }
     }
 

@@ -7,9 +7,9 @@ use std::task::{Context, Poll, Waker, ready};
 use parking_lot::MutexGuard;
 use partisan_proto::config::DeliveryConfig;
 use partisan_proto::driver::mailbox::Load;
-use partisan_proto::internals::driver::Budget;
+use partisan_proto::internals::driver::{Account, Budget};
 use partisan_proto::internals::types::ordered::OrderedMap;
-use partisan_proto::{CommandError, NodeId, SendReliable};
+use partisan_proto::{NodeId, SendReliable};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::coop;
 
@@ -27,12 +27,12 @@ const MAX_PERMITS: usize = 4;
 /// A message, and where its outcome goes.
 pub(crate) type QueuedSend = (SendReliable, OutcomeSender);
 
-/// The receiver and the size with which a message counts in the [`Budget`].
-pub(crate) type Charge = (NodeId, usize);
+/// The account and the size with which a message counts in the [`Budget`].
+pub(crate) type Charge = (Account, usize);
 
 /// The messages that got their outcomes in one turn of the event loop, which frees their room at once.
 #[derive(Debug, Default)]
-pub(crate) struct Completed(Vec<(NodeId, Load)>);
+pub(crate) struct Completed(Vec<(Account, Load)>);
 
 impl Completed {
     pub(crate) fn add(&mut self, (to, bytes): Charge) {
@@ -52,7 +52,7 @@ pub(crate) struct Intake {
     state: Mutex<State>,
     /// Applies backpressure to senders, which get their permits in FIFO order.
     capacity: Semaphore,
-    /// Wakes the first sender of each line when the budget has more room.
+    /// Wakes the first sender of each node's line when the budget has more room.
     pub(crate) room: Notify,
 }
 
@@ -65,26 +65,46 @@ struct State {
     /// The messages from their admission to their outcome.
     budget: Budget,
     /// The senders that wait for room in the budget, by receiver.
-    lines: OrderedMap<NodeId, Line>,
+    lines: OrderedMap<Awaited, Arc<Line>>,
     /// The event loop's waker, while it waits for a message.
     event_loop: Option<Waker>,
     closed: bool,
 }
 
-/// A fair lock, which the first sender in the line holds.
-type Line = Arc<tokio::sync::Mutex<()>>;
+/// What the senders of a line wait for. Only the first sender of each mailbox also joins the line of its node, so the
+/// mailboxes take turns at the node's share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Awaited {
+    Mailbox(Account),
+    Node(NodeId),
+}
 
-/// A sender's place in the line for a receiver. The last one removes the line.
+#[derive(Debug, Default)]
+struct Line {
+    /// A fair lock, which the first sender holds.
+    turn: tokio::sync::Mutex<()>,
+    /// Wakes the first sender when messages of the line's mailbox have completed.
+    progress: Notify,
+}
+
+/// A sender's place in a line. The last one removes the line.
 pub(crate) struct Place<'a> {
     intake: &'a Intake,
-    to: NodeId,
-    line: Option<Line>,
+    to: Awaited,
+    line: Option<Arc<Line>>,
 }
 
 impl Place<'_> {
     /// Waits until the earlier senders have left the line.
     pub(crate) async fn first(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        Some(self.line.as_ref()?.lock().await)
+        Some(self.line.as_ref()?.turn.lock().await)
+    }
+
+    /// Waits until messages of the line's mailbox have completed, perhaps before this call.
+    pub(crate) async fn progress(&self) {
+        if let Some(line) = &self.line {
+            line.progress.notified().await;
+        }
     }
 }
 
@@ -103,7 +123,7 @@ impl Intake {
         Self { state: Mutex::default(), capacity: Semaphore::new(MAX_PERMITS), room: Notify::new() }
     }
 
-    pub(crate) fn line_up(&self, to: NodeId) -> Place<'_> {
+    pub(crate) fn line_up(&self, to: Awaited) -> Place<'_> {
         let line = Arc::clone(self.state.lock().lines.entry(to).or_default());
         Place { intake: self, to, line: Some(line) }
     }
@@ -114,10 +134,12 @@ impl Intake {
             return;
         }
         let mut state = self.state.lock();
-        completed
-            .0
-            .drain(..)
-            .for_each(|(to, load)| state.budget.remove(to, load.messages, load.bytes));
+        for (to, load) in completed.0.drain(..) {
+            state.budget.remove(to, load.messages, load.bytes);
+            if let Some(line) = state.lines.get(&Awaited::Mailbox(to)) {
+                line.progress.notify_one();
+            }
+        }
         let has_lines = !state.lines.is_empty();
         drop(state);
         if has_lines {
@@ -192,26 +214,29 @@ impl Intake {
 pub(crate) struct Reserved<'a>(MutexGuard<'a, State>);
 
 impl Reserved<'_> {
-    /// Whether other senders wait for this receiver.
+    /// Whether a new message fits, and overtakes no sender that waits for the same room.
     #[inline]
-    pub(crate) fn has_line(&self, to: NodeId) -> bool {
-        self.0.lines.contains_key(&to)
+    pub(crate) fn admits(&self, config: &DeliveryConfig, to: Account, bytes: usize) -> bool {
+        let has_line = |awaited| self.0.lines.contains_key(&awaited);
+        if has_line(Awaited::Mailbox(to)) {
+            false
+        } else if has_line(Awaited::Node(to.node())) {
+            self.budget().fits_reserve(config, to, bytes)
+        } else {
+            self.budget().check(config, to, bytes).is_ok()
+        }
     }
 
     #[inline]
-    pub(crate) fn check(
-        &self,
-        config: &DeliveryConfig,
-        send: &SendReliable,
-    ) -> Result<(), CommandError> {
-        self.0.budget.check(config, send.to, send.payload.len())
+    pub(crate) fn budget(&self) -> &Budget {
+        &self.0.budget
     }
 
     #[inline]
     pub(crate) fn add(self, send: SendReliable) -> DeliveryHandle {
         let mut state = self.0;
         let (sender, handle) = state.outcomes.open();
-        state.budget.add(send.to, send.payload.len());
+        state.budget.add(Account::new(send.to, &send.destination), send.payload.len());
         state.messages.push((send, sender));
 
         let event_loop = state.event_loop.take();

@@ -3,6 +3,6 @@
 pub(crate) mod intake;
 pub(crate) mod outcome;
 
-pub(crate) use intake::{Charge, Completed, Intake, QueuedSend};
+pub(crate) use intake::{Awaited, Charge, Completed, Intake, Place, QueuedSend, Reserved};
 pub use outcome::DeliveryHandle;
 pub(crate) use outcome::OutcomeSender;

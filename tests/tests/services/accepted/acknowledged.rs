@@ -1,10 +1,11 @@
-//! Acknowledged messages beyond the budget wait, and a dead node blocks no other.
+//! Acknowledged messages beyond the budget wait, and neither a dead node nor a full mailbox blocks another.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use partisan_proto::CommandError;
 use partisan_sim::services::Sweep;
 use partisan_tokio::messaging::{Destination, SendReliable};
+use partisan_tokio::process::SpawnOptions;
 use partisan_tokio::settings::Config;
 use partisan_tokio::testing::LocalCluster;
 use partisan_tokio::{Node, SendError};
@@ -88,9 +89,46 @@ fn a_small_message_does_not_overtake_a_large_one_that_waits() {
             drop(sender.begin_reliable(large.clone()).await?);
         }
 
-        let empty = SendReliable { expires: Some(ms(100)), ..SendReliable::new(receiver.id(), "") };
+        let empty = SendReliable { expires: Some(ms(100)), payload: Bytes::new(), ..large.clone() };
         let (_, empty) = tokio::join!(biased; timeout(SECOND, sender.begin_reliable(large)), sender.begin_reliable(empty));
         assert!(names(&empty.unwrap_err(), receiver));
+        Ok(())
+    });
+}
+
+#[test]
+fn full_mailboxes_pause_only_their_own_senders() {
+    Sweep::new(0..3).run(async |simulation| -> Outcome {
+        let mut config = Config::default();
+        config.delivery.max_outstanding_bytes = 1 << 20;
+        config.delivery.expire_after = 600 * SECOND;
+        let cluster = cluster_with(&simulation, 2, config).await?;
+        let (sender, receiver) = (cluster.node(0), cluster.node(1));
+        let to = |name: &str, size| SendReliable {
+            destination: Destination::name(name).unwrap(),
+            ..SendReliable::new(receiver.id(), Bytes::from(vec![0; size]))
+        };
+        let mut unread = Vec::new();
+        for name in ["jobs", "logs", "mail"] {
+            unread.push(
+                receiver
+                    .attach(SpawnOptions::default().name(name.parse()?).mailbox(1, 1 << 20))
+                    .await?,
+            );
+            while timeout(SECOND, sender.begin_reliable(to(name, 10_000))).await.is_ok() {}
+        }
+        let waiting =
+            join_all(["jobs", "logs"].map(|name| sender.begin_reliable(to(name, 10_000))));
+
+        let mut results = receiver.register("results")?;
+        // Together they exceed the reserve, so most of them wait for the earlier ones.
+        let sends = join_all((0..200).map(|_| sender.send_reliable(to("results", 1_000))));
+        tokio::select! {
+            biased;
+            _ = waiting => panic!("a full mailbox has taken more"),
+            sent = timeout(2 * SECOND, sends) => assert!(sent?.iter().all(Result::is_ok)),
+        }
+        assert_eq!(std::iter::from_fn(|| results.try_recv()).count(), 200);
         Ok(())
     });
 }
