@@ -403,7 +403,7 @@ impl Group {
     }
 
     async fn attach(&self) -> Result<Process, GroupError> {
-        let process = self.pubsub.node()?.attach(SpawnOptions::default()).await;
+        let process = self.pubsub.node()?.attach_handle(SpawnOptions::default()).await;
         Ok(process.map_err(ServerStartError::from)?)
     }
 }

@@ -92,7 +92,7 @@ impl Node {
         self.start_roster().await?;
 
         let options = SpawnOptions::default().mailbox(MAX_QUEUED_EVENTS, usize::MAX);
-        let process = self.attach(options).await.map_err(ServerStartError::from)?;
+        let process = self.attach_handle(options).await.map_err(ServerStartError::from)?;
         self.call_groups(source.feed(process.id())).await?;
         Ok(RosterEvents(process))
     }

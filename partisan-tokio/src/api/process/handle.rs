@@ -87,6 +87,12 @@ impl Process {
         self
     }
 
+    /// Makes an attached process exit as panicked if a panic drops this handle.
+    pub(super) fn exiting_by_panic(mut self) -> Self {
+        self.exit_notifier.iter_mut().for_each(|notifier| notifier.exit_by_panic());
+        self
+    }
+
     pub(crate) fn operations(&self) -> &OperationSender {
         &self.node.driver.operations
     }

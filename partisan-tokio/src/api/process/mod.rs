@@ -251,6 +251,10 @@ impl Node {
     /// Turns the calling code into a process, which exits when the returned [`Process`] is dropped.
     /// This is useful in `main`, in tests and in tasks that are already running.
     ///
+    /// If a panic drops it, it exits with [`ExitReason::Panicked`], and so do its linked processes. An aborted
+    /// task looks like one that has returned, so its process exits with `Normal`, and they run on. If they must end
+    /// with it, let them trap exits or monitor it.
+    ///
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, no process is left behind, and its
     /// name is free for the next spawn or `attach`.
@@ -258,6 +262,12 @@ impl Node {
     /// # Errors
     /// As [`Node::spawn_with`].
     pub async fn attach(&self, options: SpawnOptions) -> Result<Process, NodeError> {
+        Ok(self.attach_handle(options).await?.exiting_by_panic())
+    }
+
+    /// Like [`Node::attach`], for the process behind a handle of the library. A panic of the handle's owner is no
+    /// failure of that process, so it always exits normally.
+    pub(crate) async fn attach_handle(&self, options: SpawnOptions) -> Result<Process, NodeError> {
         let state = self.new_process(self.driver.serial(), &options);
         let mut guard = KillOnDrop::new(&self.driver, state.id).linked_to(options.begin.link);
         let (reply, attached) = oneshot::channel();

@@ -153,7 +153,7 @@ impl Node {
     /// # Errors
     /// As [`Node::spawn`].
     pub async fn monitor_nodes(&self, filter: NodeFilter) -> Result<NodeMonitor, NodeError> {
-        let watcher = self.attach(SpawnOptions::default()).await?;
+        let watcher = self.attach_handle(SpawnOptions::default()).await?;
         watcher.monitor_nodes(filter).await;
         Ok(NodeMonitor(watcher))
     }

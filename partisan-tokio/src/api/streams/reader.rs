@@ -58,7 +58,7 @@ impl Node {
     /// # Errors
     /// As [`Node::spawn_with`].
     pub async fn listen_for_streams(&self, name: ProcessName) -> Result<StreamListener, NodeError> {
-        let process = self.attach(SpawnOptions::default().name(name)).await?;
+        let process = self.attach_handle(SpawnOptions::default().name(name)).await?;
         Ok(StreamListener { process, window: StreamWindow::default(), opening: None })
     }
 }

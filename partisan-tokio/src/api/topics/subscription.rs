@@ -33,7 +33,7 @@ impl Subscription {
     ) -> Boxed<'_, Result<Self, TopicError>> {
         options.label.get_or_insert_with(|| format!("subscriber of {topic}").into());
         Boxed::new(async move {
-            let mut process = node.attach(options).await?;
+            let mut process = node.attach_handle(options).await?;
             // Disable load shedding, because `poll_next` expects every entry to yield an input.
             process.carry_out_late_requests();
             call_topic_server(node, TopicCall::Subscribe(topic, process.id(), when_full)).await?;

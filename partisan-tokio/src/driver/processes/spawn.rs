@@ -67,6 +67,8 @@ pub(crate) struct ExitNotifier {
     operations: OperationSender,
     process: Serial,
     reason: ExitReason,
+    /// Whether a panic that drops this is the process's own.
+    exits_by_panic: bool,
 }
 
 impl ExitNotifier {
@@ -75,13 +77,22 @@ impl ExitNotifier {
         process: Serial,
         reason: ExitReason,
     ) -> Self {
-        Self { operations, process, reason }
+        Self { operations, process, reason, exits_by_panic: false }
+    }
+
+    /// Makes the process exit as panicked if a panic drops this.
+    pub(crate) const fn exit_by_panic(&mut self) {
+        self.exits_by_panic = true;
     }
 }
 
 impl Drop for ExitNotifier {
     fn drop(&mut self) {
-        let reason = std::mem::replace(&mut self.reason, ExitReason::Normal);
+        let reason = if self.exits_by_panic && std::thread::panicking() {
+            ExitReason::panicked("a panic has dropped the attached process")
+        } else {
+            std::mem::replace(&mut self.reason, ExitReason::Normal)
+        };
         self.operations.end(self.process, ProcessAct::Ended(reason));
     }
 }

@@ -114,3 +114,29 @@ async fn exit_signals_follow_the_rules_of_erlang() {
     settled(&from).await;
     assert!(node.is_alive(from.id()).await.unwrap());
 }
+
+#[tokio::test]
+async fn an_attached_process_exits_as_panicked_and_a_subscriber_of_its_task_does_not() {
+    let (a, b) = pair().await;
+    let attached = a.attach(SpawnOptions::default()).await.unwrap();
+    let subscriber = a.topic::<u8>("news").await.unwrap().subscribe().await.unwrap();
+    let worker = b.spawn(exit_on_message).await.unwrap();
+    attached.link(worker).await;
+    let mut monitors = Vec::new();
+    for (node, process) in [(&a, attached.id()), (&b, worker), (&a, subscriber.id())] {
+        monitors.push(node.monitor(process).await.unwrap());
+    }
+
+    let task = tokio::spawn(async move {
+        let _owned = (attached, subscriber);
+        panic!("a bug");
+    });
+    assert!(task.await.unwrap_err().is_panic());
+
+    let mut reasons = Vec::new();
+    for mut monitor in monitors {
+        reasons.push(soon(monitor.down()).await.reason);
+    }
+    use ExitReason::{Normal, Panicked};
+    assert!(matches!(reasons[..], [Panicked(_), Panicked(_), Normal]), "{reasons:?}");
+}
