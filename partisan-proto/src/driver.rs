@@ -45,7 +45,7 @@
 //! | increase the incarnation on each start | peers mistake the node for its previous incarnation | [`Incarnation::at_restart`](crate::Incarnation::at_restart) |
 //! | seed the node from the operating system, and reseed it before each connection | handshake nonces repeat | [`Event::Reseeded`](crate::Event::Reseeded) |
 //! | persist the node's state atomically, and pass it to the next start | the node loses its membership on restart | [`Action::Persist`](crate::Action::Persist) |
-//! | report its mailboxes, its functions and the end of the startup, if the node holds early messages | messages and calls stay held | [`Event::MailboxOpened`](crate::Event::MailboxOpened), [`Event::FunctionRegistered`](crate::Event::FunctionRegistered), [`Event::StartupFinished`](crate::Event::StartupFinished) |
+//! | report its mailboxes, functions and subscriptions, and the end of the startup, if the node holds early messages | messages and calls stay held | [`Event::MailboxOpened`](crate::Event::MailboxOpened), [`Event::FunctionRegistered`](crate::Event::FunctionRegistered), [`Event::Subscribed`](crate::Event::Subscribed), [`Event::StartupFinished`](crate::Event::StartupFinished) |
 //! | **Connections** | | |
 //! | try the addresses of a dial one after another, each with a timeout | dials hang | [`Action::Open`](crate::Action::Open) |
 //! | report the remote address of an accepted connection | idle connections can lock peers out | [`Event::AcceptedFrom`](crate::Event::AcceptedFrom) |
@@ -59,6 +59,7 @@
 //! | call `Node::encrypt` and upgrade connections to TLS, or tell its user that it does not | a cluster with a secret communicates in plaintext | `tls` |
 //! | **Messages** | | |
 //! | retry a send that fails with `QueueFull` or `LaneDown` | messages are lost | [`Command::Send`](crate::Command::Send) |
+//! | record each accepted message that it drops itself | no counter shows the loss | [`Node::loss_ledger`](crate::Node::loss_ledger) |
 //! | name the sender of a message, if it runs processes without a host | messages to a member that is about to connect fail | [`Event::SendFrom`](crate::Event::SendFrom) |
 //! | report the casts and plain messages that bypass the node | a broken lane loses them, and fires no monitor | [`Receivers::take_sent_messages`](queues::Receivers::take_sent_messages), [`Receivers::close_fast_path`](queues::Receivers::close_fast_path) |
 //! | bound each mailbox, apply backpressure to its senders, and stop reading if it still overflows | memory use is unbounded | [`mailbox`] |
@@ -92,7 +93,6 @@
 //! | `encrypt`, `change_secrets` | Set or rotate the keys and the shared secrets. |
 //! | `hold_place` (hidden) | Keeps a call that waits for a session in order with other traffic. |
 //! | `hold_call`, `take_held_call` (hidden) | Keep a call that a starting node holds in order with held messages, if the driver has its own call table. |
-//! | `take_lost_casts` (hidden) | Returns and resets the count of casts that were lost during a wait. |
 //!
 //! # What the log contains
 //!

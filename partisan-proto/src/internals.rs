@@ -7,6 +7,7 @@ pub mod call {
     pub use crate::processes::call::callers::SharedCallers;
     pub use crate::processes::call::followers::follower_bytes;
     pub use crate::processes::call::functions::{CastAdmission, FunctionLimit, FunctionPermit};
+    pub use crate::processes::call::ordering::{JobKey, JobOrder};
     pub use crate::processes::call::queue::{Serving, Turn};
     pub use crate::processes::call::rules::Calls;
     pub use crate::processes::call::slot::CallSlot;
@@ -49,6 +50,7 @@ pub mod host {
     pub use crate::processes::host::runner::{Intake, MAX_RUN_COPIES, Runner, Step};
     pub use crate::processes::host::signal_index::SignalIndex;
     pub use crate::processes::process::host_status::HostStatus;
+    pub use crate::processes::process::requests::on_unsendable_cast;
     pub use crate::processes::process::schedule::ExitFlag;
     pub use crate::processes::process::stopping::{
         Activity, HandoverLimits, ProcessKind, Role, Workload,

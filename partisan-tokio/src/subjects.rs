@@ -229,6 +229,7 @@ pub mod operations {
     #[doc(no_inline)]
     pub use partisan_proto::processes::overview;
     pub use partisan_proto::types::TraceParent;
+    pub use partisan_proto::types::{LossCause, LossCounts};
 
     pub use crate::driver::shared::NodeCounters;
     pub use crate::io::tls::CertificateStatus;

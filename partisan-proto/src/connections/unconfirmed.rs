@@ -21,7 +21,7 @@ use core::mem;
 use super::Connections;
 use super::liveness::OpenConnection;
 use crate::interface::{Change, Context};
-use crate::types::{CloseReason, ConnectionId, ExitReason, MonitorId, NodeId, Serial};
+use crate::types::{CloseReason, ConnectionId, ExitReason, LossCause, MonitorId, NodeId, Serial};
 use crate::wire::{Frame, ProcessMessage};
 
 /// The owner of a probe's monitor. No process has this number, and neither do the probes of acknowledged
@@ -90,6 +90,12 @@ impl Connections {
         }
         true
     }
+}
+
+/// Counts a lane that closes because its session has broken, unless the lane is clean.
+pub(super) fn count_broken(cx: &Context<'_>, lane: ConnectionId, open: &OpenConnection) {
+    let has_sent = cx.receivers.as_ref().is_some_and(|driver| driver.take_sent_messages(lane));
+    cx.losses.record(LossCause::BrokenLane, (has_sent || !open.unconfirmed.is_clean()).into());
 }
 
 /// Reports the close of a lane within a live session, unless the lane is clean.

@@ -9,7 +9,7 @@ use crate::interface::Event;
 use crate::messaging::interposition::{Fate, Interposers, Kind, Passage, Passing, Side};
 use crate::processes::mailbox::{Arrival, Sender};
 use crate::types::ordered::OrderedMap;
-use crate::types::{ChannelId, ConnectionId, Instant, NodeId};
+use crate::types::{ChannelId, ConnectionId, Instant, LossCause, NodeId};
 use crate::wire::{AppHeader, BroadcastMessage, Frame, Frames};
 
 /// The interposers of a node, and the frames that they delay.
@@ -167,6 +167,7 @@ impl Endpoint {
         // A panic in an interposer leaves the frame untouched, and counts as a refused verdict.
         let judged = (self.catch)(&mut || fate = interposers.judge(&passing));
         *refused += u64::from(judged.is_err());
+        self.node.loss_ledger().record(LossCause::Injected, (fate == Fate::Dropped).into());
 
         let max_frame = match side {
             Side::Sending => self.node.routes().session(peer).map_or(0, |to| to.max_frame as usize),

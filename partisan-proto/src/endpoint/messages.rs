@@ -152,6 +152,7 @@ impl Endpoint {
         }
         self.unsubscribe(handler);
         self.subscriptions.insert(handler, queue);
+        self.host.on_registered(Event::Subscribed { handler });
         Ok(())
     }
 
@@ -174,7 +175,9 @@ impl Endpoint {
 
     pub(super) fn deliver_broadcast(&mut self, message: Arc<BroadcastMessage>) {
         let handler = message.handler;
-        let Some(queue) = self.subscriptions.get_mut(&handler) else { return };
+        let Some(queue) = self.subscriptions.get_mut(&handler) else {
+            return self.node.on_no_subscription(handler, message.message_count() as u64);
+        };
         let was_empty = queue.is_empty();
         queue.push(message, self.host.flow());
         if was_empty {

@@ -12,8 +12,8 @@ use crate::interface::{
 };
 use crate::types::log::{self, NodeNames};
 use crate::types::{
-    ChannelId, CommandError, ConnectionId, Duration, Incarnation, Instance, Instant, NodeId,
-    NodeSpec, Ticket,
+    ChannelId, CommandError, ConnectionId, Duration, Incarnation, Instance, Instant, LossLedger,
+    NodeId, NodeSpec, Serial, Ticket,
 };
 use crate::wire::{ControlMessage, Destination, Frame};
 
@@ -45,6 +45,7 @@ pub struct Context<'a> {
     /// [`Context::neighbor_up`] and the related methods.
     pub neighbors: &'a mut Neighbors,
     pub(crate) names: &'a NodeNames,
+    pub(crate) losses: &'a LossLedger,
     pub(crate) questions: &'a mut QuestionId,
     pub(crate) actions: &'a mut Vec<Action>,
     pub(crate) changes: &'a mut VecDeque<Change>,
@@ -69,6 +70,14 @@ pub trait Receivers: Debug + Sync {
     #[doc(hidden)]
     fn admits_detached(&self, _destination: &Destination) -> bool {
         true
+    }
+
+    /// Whether an actor buffers output, so that its exit must wait for a
+    /// [`Signal::FlushAndExit`](crate::Signal::FlushAndExit). After `false`, the node ends the actor in this step, so
+    /// a driver with threads must perform none of its further effects.
+    #[doc(hidden)]
+    fn defer_exit(&self, _process: Serial) -> bool {
+        false
     }
 
     /// Whether the driver has queued a [cast or a plain message](crate::driver::queues::is_unreported_message)
@@ -108,6 +117,7 @@ impl Context<'_> {
         Context {
             now: *now,
             names: self.names,
+            losses: self.losses,
             config,
             me,
             timers,

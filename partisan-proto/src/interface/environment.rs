@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 
 use super::{Action, Change, Context, Me, Neighbors, QuestionId, Routes, Timers};
 use crate::config::Config;
-use crate::types::Instant;
 use crate::types::log::NodeNames;
+use crate::types::{Instant, LossLedger};
 
 /// Owns everything that a [`Context`] borrows.
 // No path exports it. It is `pub` because in unit tests an `Overlay` dereferences to it.
@@ -21,6 +21,7 @@ pub struct Environment {
     pub(crate) neighbors: Neighbors,
     questions: QuestionId,
     names: NodeNames,
+    pub(crate) losses: LossLedger,
     pub(crate) actions: Vec<Action>,
     pub(crate) changes: VecDeque<Change>,
 }
@@ -36,17 +37,20 @@ impl Environment {
             neighbors: Neighbors::default(),
             questions: QuestionId::default(),
             names: NodeNames::default(),
+            losses: LossLedger::default(),
             actions: Vec::new(),
             changes: VecDeque::new(),
         }
     }
 
     pub(crate) fn context(&mut self) -> Context<'_> {
-        let Self { now, config, me, timers, routes, neighbors, questions, actions, changes, names } =
-            self;
+        let Self {
+            now, config, me, timers, routes, neighbors, questions, actions, changes, ..
+        } = self;
         Context {
             now: *now,
-            names,
+            names: &self.names,
+            losses: &self.losses,
             config,
             me,
             timers,

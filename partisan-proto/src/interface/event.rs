@@ -213,6 +213,11 @@ pub enum Event {
         /// The name of the function.
         name: String,
     },
+    /// Like [`Event::MailboxOpened`], for the driver's own subscription to broadcasts.
+    Subscribed {
+        /// The handler of the broadcasts.
+        handler: HandlerId,
+    },
     /// The application has registered all its names. What is still held gets the answer for an unknown
     /// name. Does nothing unless the node [is starting](crate::Node::is_starting).
     StartupFinished,

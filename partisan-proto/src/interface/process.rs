@@ -319,6 +319,10 @@ pub enum Signal {
     /// A reachability update. Only built-in services receive it.
     #[doc(hidden)]
     Reach(ReachNews),
+    /// Tells the driver to send the buffered output of an actor past backpressure, and then to report its exit with
+    /// this reason. The actor does not receive it.
+    #[doc(hidden)]
+    FlushAndExit(ExitReason),
 }
 
 /// A reachability update about the overlay or sessions on demand, for a built-in service that
@@ -425,6 +429,7 @@ impl Signal {
             | Self::NodeUp { .. }
             | Self::NodeDown { .. }
             | Self::BroadcastsMissed { .. }
+            | Self::FlushAndExit(_)
             | Self::Reach(_)
             | Self::NotSpawned { .. } => None,
         }

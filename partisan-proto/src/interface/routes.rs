@@ -514,6 +514,21 @@ impl Routes {
         }
     }
 
+    /// Whether the peer reads the ordering key of a request to a function.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reads_ordering_keys(&self, node: NodeId) -> bool {
+        self.has_feature(node, crate::wire::FEATURES_OF_0_3)
+    }
+
+    /// An ordering key for each lane of a channel. There is none without a session.
+    pub(crate) fn key_of_each_lane(&self, node: NodeId, channel: ChannelId) -> Vec<u64> {
+        let lanes = self.session(node).and_then(|routes| self.lanes(routes, channel).ok());
+        let count = lanes.map_or(0, <[_]>::len);
+        let key_of = |lane| (0..).find(|key| select_lane(*key, count) == lane);
+        (0..count).filter_map(key_of).collect()
+    }
+
     /// Records that the peer has retracted one feature bit of its hello, and set another.
     pub(crate) fn replace_feature(&mut self, node: NodeId, old: u64, new: u64) {
         if let Some(Route::Up { features, .. }) = self.peers.get_mut(node) {

@@ -105,7 +105,7 @@ impl<'a> Kind<'a> {
             }
             Frame::Relayed { header, payload } => (Self::Relayed(&header.destination), payload),
             Frame::Request { header, payload } => {
-                (Self::Request(&header.to), header.split_trace(payload).0)
+                (Self::Request(&header.to), header.split_suffix(payload).0)
             }
             Frame::Reply { .. } if frame.is_go_away() => return None,
             Frame::Reply { payload, .. } => (Self::Reply, payload),
@@ -305,7 +305,7 @@ pub fn rewrite(frame: Frame, payload: Bytes) -> Frame {
         }
         Frame::Request { header, payload: old_payload } => {
             // Keep the trace context that follows the old payload.
-            let payload = match header.split_trace(&old_payload) {
+            let payload = match header.split_suffix(&old_payload) {
                 (_, []) => payload,
                 (_, trace) => [&payload[..], trace].concat().into(),
             };

@@ -30,7 +30,7 @@
 //! while any of them waits.
 //!
 //! Fair sharing does not reorder the messages, signals, requests and replies that you send to a
-//! process on one lane. Messages to the inbox and calls to functions have no such guarantee.
+//! process on one lane. Messages to the inbox and calls to functions have no such guarantee relative to other classes.
 //!
 //! # Monotonic channels
 //!
@@ -98,41 +98,21 @@
 //! To confirm casts with a monitor and a call, address the process in the same way in each step. Only the process's own
 //! node knows that a name and a `ProcessId` mean the same process.
 //!
+//! # A cast that is dropped although its server runs
+//!
+//! A cast may fail to encode, exceed the peer's `max_frame`, or be [unexpected](crate::processes::ActorContext::unexpected)
+//! for its server. The sender's monitors of that server then fire with `NoConnection`, before the reply to any later call
+//! on the same channel.
+//!
+//! - A cast does not name its sender, so all the monitors of that server that the application has set on the sender's
+//!   node fire. Only if an actor's own message cannot be sent, just that actor's do.
+//! - Links, the monitors of other nodes and those of the library, such as a supervisor's, do not fire.
+//! - A server on 0.2.1 does not tell the sender, and a sender on 0.2.1 is not told.
+//!
 //! # Where a message can be dropped
 //!
-//! A full mailbox, lane or queue makes a sender wait, or fails its send. These are all the places where
-//! a node drops an application's message after a send has accepted it.
-//!
-//! | Place | Reason | Who is told |
-//! |---|---|---|
-//! | **Faults** | | |
-//! | A lane or a session that breaks, or a lane that stays down for a timer's message | Plain messages are not retransmitted. | The sender's monitors and links fire. An `rpc_cast` is logged, within its timeout. |
-//! | A cast or a timer's message for a peer that is down or unknown | Waiting for a dead node would block the sender for good. | `casts_lost`, and monitors fire at once |
-//! | The queue for a member, a lane or a session on demand that fails to open | The same | `casts_lost` or `OnDemandCounters::dropped`, `MessagesDropped`, and the destination's monitors and links |
-//! | An `rpc_cast` that is queued for a member or a lane, at its timeout | Its sender has set that limit. | `casts_lost` |
-//! | An acknowledged message that expires | Its receiver has not answered for `delivery.expire_after`. | The send, or its handle |
-//! | Whatever a graceful shutdown has not sent or handled at its deadline | The node must stop. | The shutdown's report and the log |
-//! | **No receiver** | | |
-//! | An unknown name, or a process that has exited, with its mailbox | As in Erlang | `undeliverable` on that node, and monitors |
-//! | The full inbox, if it is not opened within a minute | Nobody would ever make room. | `unopened`, and the log of that node |
-//! | A broadcast without a subscriber | Nobody has asked for it. | `unreceived` |
-//! | What a starting node holds beyond 64 MiB, or for a name that it never registers | There is no mailbox yet that could pause the sender. | The monitors of that name |
-//! | A cast that its server cannot decode, or whose function is missing | The nodes disagree about the protocol. | The log |
-//! | **Senders that cannot wait** | | |
-//! | An actor's output beyond 256 MiB | Its sends never block, and memory is bounded. | It exits with `SystemLimit`. |
-//! | The buffered output of an actor that is killed, also by a link | Its exit is announced at once, and no message may follow that. | Its monitors and links, and the log |
-//! | The output of a crashed actor, or a timer's message, beyond 32 MiB for one full receiver or 256 MiB for all peers | Memory is bounded. | `casts_lost`, and the log for an actor |
-//! | The broadcasts and relayed messages that a crashed actor still buffers after 1 s | They have no way past backpressure. | Its monitors and links, and the log |
-//! | An actor's message that is too large, or names an unknown channel | No retry could succeed. | The log |
-//! | A cast to a function, beyond the queue of its node or at its shutdown | Functions may call back, so they never pause a lane. | The sender's `casts_lost` and log |
-//! | The queue of one of the library's servers, beyond 16 MiB for a peer | One slow peer must not stop a service. | The log. A subscriber gets `Missed` or `Gap`. |
-//! | **Chosen by the application** | | |
-//! | A subscriber with `WhenFull::Miss` or `Overflow::DropOldest`, a subscribed process, or a [receiver that is clearly slow](broadcast) | It must not delay the others. | It gets `Missed` or `Gap`. |
-//! | `Group::offer` to a full member | The same | Its result |
-//! | A superseded value on a monotonic channel | Only the last value matters. | Nobody |
-//! | A [relay] that is full, or has no route | A relay cannot pause a sender that is not its neighbor. | `RelayFailed`, if the relay can report it |
-//! | A duplicate of an idempotency key | It has been delivered. | Nobody |
-//! | An [interposer](interposition), or an injected [partition](partitions) | They inject faults. | Nobody |
+//! [`LossCause`] lists every way in which a node drops a message of the application after a send has accepted it, and
+//! [`Node::losses`](crate::Node::losses) counts them.
 //!
 //! What passes backpressure counts toward `driver.overflow_bytes` on the receiver's node. Eight such
 //! amounts of 32 MiB for receivers that stay stuck use up that budget. So can local timers that are due
@@ -153,4 +133,6 @@ pub(crate) mod for_drivers {
 }
 pub(crate) use for_drivers::fast_path;
 
+#[doc(no_inline)]
+pub use crate::types::{LossCause, LossCounts};
 pub(crate) use partitions::Partitions;

@@ -1,6 +1,7 @@
 //! The links between processes.
 
 use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
 
 use super::Counts;
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -11,7 +12,7 @@ use crate::types::{Incarnation, NodeId, ProcessId, Serial};
 /// One end can unlink while the other links, and both must reach the same state. As in Erlang,
 /// after a node has sent an `Unlink` for a pair, it ignores the peer's signals about that pair
 /// until the peer has acknowledged the `Unlink`.
-#[derive(Debug, Default, Hash)]
+#[derive(Debug, Default)]
 pub(super) struct Links {
     /// One entry for each end on this node, so two for a link between local processes.
     pairs: OrderedSet<(Serial, ProcessId)>,
@@ -20,8 +21,18 @@ pub(super) struct Links {
     unlinking: OrderedMap<(Serial, ProcessId), u32>,
     /// The pairs in `unlinking` whose last `Unlink` has broken their link.
     broken: OrderedSet<(Serial, ProcessId)>,
+    /// The pairs of a supervisor and its remote child, which a broken lane spares.
+    pub(super) spared: OrderedSet<(Serial, ProcessId)>,
     /// How many links there are to the processes of each node.
     pub(super) counts: Counts,
+}
+
+impl Hash for Links {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Self { pairs, by_other, unlinking, broken, spared, counts } = self;
+        (pairs, by_other, unlinking, broken, counts).hash(state);
+        spared.iter().for_each(|pair| pair.hash(state));
+    }
 }
 
 impl Links {
@@ -45,6 +56,7 @@ impl Links {
 
     /// Removes a link, seen from `local`. Returns whether there was one.
     pub(super) fn remove(&mut self, local: Serial, other: ProcessId) -> bool {
+        self.spared.remove(&(local, other));
         if !self.pairs.remove(&(local, other)) {
             return false;
         }
@@ -107,6 +119,8 @@ impl Links {
         for other in &others {
             self.remove(local, *other);
         }
+        // A supervisor may exit before its link is set.
+        self.spared.remove_range((local, FIRST)..(Serial(local.0.saturating_add(1)), FIRST));
         others
     }
 

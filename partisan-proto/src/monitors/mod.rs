@@ -136,6 +136,11 @@ impl Monitors {
             .break_link(process, other);
     }
 
+    /// Marks a link, or one that is about to be set, as that of a supervisor and its remote child.
+    pub(crate) fn spare_link(&mut self, process: Serial, other: ProcessId) {
+        self.links.spared.insert((process, other));
+    }
+
     /// The processes to which a local process is linked, in ascending order.
     pub fn linked_to(&self, process: Serial) -> impl Iterator<Item = ProcessId> {
         self.links.of(process)

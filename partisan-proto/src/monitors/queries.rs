@@ -76,6 +76,19 @@ impl Monitors {
         self.links.contains(process, other)
     }
 
+    /// See [`Monitors::spare_link`].
+    pub(crate) fn is_link_spared(&self, process: Serial, other: ProcessId) -> bool {
+        self.links.spared.contains(&(process, other))
+    }
+
+    /// The tag of a local monitor, which is 0 for that of a node.
+    pub(crate) fn tag_of(&self, monitor: MonitorId) -> u64 {
+        match self.watches.get(monitor) {
+            Some(Watched::Process { tag, .. }) => *tag,
+            _ => 0,
+        }
+    }
+
     /// Whether one more link between local processes fits. Both of its ends count toward the limit.
     pub(crate) fn can_link_locally(&self, max_links: usize) -> bool {
         self.links.counts.of(self.node) + 2 <= max_links

@@ -75,6 +75,10 @@ impl Watches {
         }
     }
 
+    pub(super) fn get(&self, monitor: MonitorId) -> Option<&Watched> {
+        self.monitors.get(&monitor)
+    }
+
     pub(super) fn contains(&self, monitor: MonitorId) -> bool {
         self.monitors.contains_key(&monitor)
     }

@@ -7,7 +7,7 @@ use super::Node;
 use crate::interface::Outbox;
 use crate::messaging::broadcast::{BroadcastFlow, Burst, Pace};
 use crate::types::log::trace;
-use crate::types::{ConnectionId, HandlerId, Instant};
+use crate::types::{ConnectionId, HandlerId, Instant, LossCause};
 use crate::wire::{ADDRESS_HANDLER_ID, BroadcastMessage, Frame, ProcessAt};
 
 impl Node {
@@ -27,6 +27,16 @@ impl Node {
     /// The processes that subscribe to a handler.
     pub fn broadcast_subscribers(&self, handler: HandlerId) -> impl Iterator<Item = ProcessAt> {
         self.optional.get().into_iter().flat_map(move |parts| parts.processes.listeners(handler))
+    }
+
+    /// Records that the driver has no subscription of its own for these broadcasts.
+    #[doc(hidden)]
+    pub fn on_no_subscription(&self, handler: HandlerId, count: u64) {
+        if self.broadcast_subscribers(handler).next().is_none()
+            && !self.broadcast.is_of_library(handler)
+        {
+            self.losses.record(LossCause::NoSubscriber, count);
+        }
     }
 
     /// Handles consecutive broadcasts from one connection. This is equivalent to an

@@ -234,6 +234,10 @@ impl CallDriver for Step<'_, '_> {
         self.cx.routes.parallel_lanes(to, channel).map(|lane| (lane, bytes(lane))).collect()
     }
 
+    fn reads_ordering_keys(&self, peer: NodeId) -> bool {
+        self.cx.routes.reads_ordering_keys(peer)
+    }
+
     fn awaits_session(&self, peer: NodeId) -> bool {
         self.cx.routes.awaits_session(peer)
     }

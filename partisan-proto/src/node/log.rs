@@ -135,6 +135,7 @@ impl<'a> Summary<'a> {
             Event::Reseeded { .. }
             | Event::Wake
             | Event::MailboxOpened { .. }
+            | Event::Subscribed { .. }
             | Event::FunctionRegistered { .. }
             | Event::StartupFinished
             | Event::ProcessesStopping

@@ -47,8 +47,8 @@ use crate::types::Random;
 use crate::types::log::{NodeNames, is_enabled};
 use crate::types::rtt::RttEstimator;
 use crate::types::{
-    ConfigError, ExitReason, Incarnation, Instance, Instant, Member, NodeId, NodeSpec, ProcessId,
-    ProcessName, Serial,
+    ConfigError, ExitReason, Incarnation, Instance, Instant, LossCause, LossCounts, LossLedger,
+    Member, NodeId, NodeSpec, ProcessId, ProcessName, Serial,
 };
 use crate::wire::{BroadcastMessage, Destination, PartitionId, StableHasher};
 
@@ -76,6 +76,7 @@ pub struct Node {
     /// The incarnation in the snapshot that the node started with; `NONE` without one.
     previous_run: Incarnation,
     names: NodeNames,
+    losses: LossLedger,
     supervisor_seed: u64,
 }
 
@@ -117,6 +118,7 @@ impl Node {
             first_join: FirstJoin::default(),
             previous_run,
             names: NodeNames::default(),
+            losses: LossLedger::default(),
             supervisor_seed: Random::fork(&seed, "supervisors").next_u64(),
             config,
         };
@@ -198,7 +200,9 @@ impl Node {
             Event::ProcessesStopping => self.on_processes_stopping(),
             Event::ContactsExpected { is_expecting }
                 if is_expecting == self.first_join.expects_contacts => {}
-            Event::MailboxOpened { .. } | Event::FunctionRegistered { .. }
+            Event::MailboxOpened { .. }
+            | Event::FunctionRegistered { .. }
+            | Event::Subscribed { .. }
                 if !self.is_starting() => {}
 
             event => {
@@ -263,7 +267,8 @@ impl Node {
         step: impl FnOnce(&mut Parts<'_>, &mut Context<'_>),
     ) {
         let Self { now, config, me, timers, routes, neighbors, questions, .. } = self;
-        let Self { connections, manager, broadcast, optional, first_join, names, .. } = self;
+        let Self { connections, manager, broadcast, optional, first_join, names, losses, .. } =
+            self;
         let transport = NodeTransport { connections, manager: manager.as_mut() };
         let mut parts = Parts { transport, broadcast, optional, first_join };
 
@@ -280,6 +285,7 @@ impl Node {
             neighbors,
             questions,
             names,
+            losses,
             actions,
             changes,
             receivers,
@@ -296,6 +302,9 @@ impl Node {
         // Handling an address broadcast may record further changes, so finish the step again.
         if cx.config.on_demand.enabled && parts.take_address_broadcasts(&mut cx, first_action) {
             parts.finish(&mut cx);
+        }
+        if cx.config.processes.holds_early_mail() {
+            parts.hold_broadcasts(&mut cx, first_action);
         }
         if !parts.first_join.is_over() {
             parts.update_first_join(&mut cx, first_action);
@@ -405,7 +414,7 @@ impl Node {
     #[must_use]
     pub fn counters(&self) -> Counters {
         let optional = self.optional.get();
-        Counters {
+        let mut counters = Counters {
             membership: self.manager.counters(),
             broadcast: self.broadcast.counters(),
             relay: optional.map(|parts| parts.relay.counters()).unwrap_or_default(),
@@ -414,7 +423,25 @@ impl Node {
             partitions_refused: optional.map_or(0, |parts| parts.partitions.refused()),
             leases_lost: optional.map_or(0, |parts| parts.processes.leases_lost()),
             ..self.connections.counters()
-        }
+        };
+        counters.broadcast.missed = self.losses.count(LossCause::BroadcastMissed);
+        counters.relay.ended = self.losses.count(LossCause::NotRelayed);
+        counters.delivery.expired = self.losses.count(LossCause::Expired);
+        counters.delivery.superseded = self.losses.count(LossCause::Superseded);
+        counters.on_demand.dropped = self.losses.count(LossCause::NoSession);
+        counters
+    }
+
+    /// How many messages the node and its driver have dropped since the start, by cause.
+    #[must_use]
+    pub fn losses(&self) -> LossCounts {
+        self.losses.counts()
+    }
+
+    /// The ledger behind [`Node::losses`], in which a driver records the messages that it drops itself.
+    #[must_use]
+    pub const fn loss_ledger(&self) -> &LossLedger {
+        &self.losses
     }
 
     /// The time from which this node votes on [leases](crate::processes::leases). A driver reports

@@ -30,8 +30,8 @@ use crate::processes::envelope::as_cast;
 use crate::processes::host::Sender;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    ChannelId, CloseReason, CommandError, Duration, Instance, Instant, NodeId, ProcessId,
-    ReachError, Serial, Ticket, TimerId, read_whole, write_whole,
+    ChannelId, CloseReason, CommandError, Duration, Instance, Instant, LossCause, NodeId,
+    ProcessId, ReachError, Serial, Ticket, TimerId, read_whole, write_whole,
 };
 use crate::wire::{ADDRESS_HANDLER_ID, AddressAnnouncement, ProcessMessage};
 
@@ -57,8 +57,6 @@ pub(super) struct Waiting {
     /// So one receiver without a session blocks all later messages.
     causal: VecDeque<(Instant, Ticket, SendReliable)>,
     overdrafts: Overdrafts,
-    /// See [`Node::take_lost_casts`].
-    lost_casts: u64,
 }
 
 #[derive(Debug)]
@@ -116,10 +114,6 @@ impl Waiting {
     /// Whether messages wait for a member or a lane.
     pub(super) fn has_casts(&self) -> bool {
         !self.cast_bytes.is_empty()
-    }
-
-    pub(super) const fn count_lost_casts(&mut self, count: u64) {
-        self.lost_casts += count;
     }
 
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
@@ -363,10 +357,9 @@ impl Parts<'_> {
             return;
         }
         for entry in self.optional.get_or_create(cx).waiting.take(node) {
-            if let Entry::Message(send) = entry
-                && self.send(cx, send).is_err()
-            {
-                self.transport.connections.count_dropped(1);
+            // The subscribers learn of a publication that cannot be relayed.
+            if let Entry::Message(send) = entry {
+                _ = self.send(cx, send);
             }
         }
     }
@@ -473,10 +466,20 @@ impl Parts<'_> {
                     if self.transport.send_accepted(cx, &send) => {}
                 Entry::Message(send) => {
                     dropped += 1;
+                    cx.losses.record_message(
+                        LossCause::NoSession,
+                        &send.destination,
+                        &send.payload,
+                    );
                     losses.add_destination(&send.destination);
                 }
                 Entry::Cast(send, sender) => {
                     lost_casts += 1;
+                    cx.losses.record_message(
+                        LossCause::Unreachable,
+                        &send.destination,
+                        &send.payload,
+                    );
                     losses.add_destination(&send.destination);
                     losses.add_watcher(sender.watcher(&send));
                 }
@@ -485,7 +488,10 @@ impl Parts<'_> {
                 }
                 Entry::Call(number, _) => self.calls(cx, |calls| calls.resume(number)),
                 Entry::Place(ticket, _) => cx.reply(ticket, Ok(Answer::Done)),
-                Entry::Superseded(_, count) => dropped += count,
+                Entry::Superseded(_, count) => {
+                    dropped += count;
+                    cx.losses.record(LossCause::NoSession, count);
+                }
             }
         }
 
@@ -497,10 +503,9 @@ impl Parts<'_> {
             parts.processes.fail_links(cx, &mut self.transport, links, &losses);
         }
         if lost_casts > 0 {
-            self.on_casts_lost(cx, node, lost_casts);
+            cx.notify(Notification::MessagesDropped { node, count: lost_casts });
         }
         if dropped > 0 {
-            self.transport.connections.count_dropped(dropped);
             cx.notify(Notification::MessagesDropped { node, count: dropped });
             self.optional.processes(cx).notify_possible_loss(cx, node);
         }

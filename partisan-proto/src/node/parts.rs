@@ -9,8 +9,8 @@ use super::transport::NodeTransport;
 use crate::connections::{FlowChange, Need, Source};
 use crate::interface::declaration::is_unreported_message;
 use crate::interface::{
-    Action, Answer, Call, Change, Command, Context, Delivery, Event, Lane, Parcel, ProcessAct,
-    QuestionId, ReachNews, Response, Room, Send, Step, Timer, Transport,
+    Action, Answer, Call, Change, Command, Context, Delivery, Event, Lane, Notification, Parcel,
+    ProcessAct, QuestionId, ReachNews, Response, Room, Send, Step, Timer, Transport,
 };
 use crate::messaging::broadcast::Broadcasts;
 use crate::messaging::delivery::probed_lane;
@@ -20,8 +20,8 @@ use crate::processes::host::{Handover, Notice, Sender, is_death_report};
 use crate::processes::{Addressee, DelayedMessage};
 use crate::types::log;
 use crate::types::{
-    ChannelId, CommandError, ConnectionId, ExitReason, Instance, NodeId, RequestId, Serial, Ticket,
-    TimerId,
+    ChannelId, CommandError, ConnectionId, ExitReason, Instance, LossCause, NodeId, RequestId,
+    Serial, Ticket, TimerId,
 };
 use crate::wire::{
     ControlMessage, Destination, DiscoveryBegan, FlowMessage, Frame, ProcessMessage, RelayedFrame,
@@ -67,9 +67,11 @@ impl Parts<'_> {
         self.transport.manager.change(cx, change);
         self.broadcast.on_change(cx, change);
         self.first_join.on_change(change);
-        // Only a relay request needs the optional components. Fresh ones ignore other changes.
+        // Fresh optional components would ignore all other changes.
         let optional = match change {
-            Change::Relay(_) => Some(self.optional.get_or_create(cx)),
+            Change::Relay(_) | Change::MessagesInDoubt { .. } => {
+                Some(self.optional.get_or_create(cx))
+            }
             _ => self.optional.get_mut(),
         };
         if let Some(optional) = optional {
@@ -147,6 +149,7 @@ impl Parts<'_> {
             Event::FunctionRegistered { name } => {
                 self.on_registered(cx, Addressee::function(&name))
             }
+            Event::Subscribed { handler } => self.on_registered(cx, Addressee::Handler(handler)),
             Event::StartupFinished => self.finish_startup(cx),
             Event::ServingStopped => self.on_serving_stopped(cx),
 
@@ -530,10 +533,7 @@ impl Parts<'_> {
         };
 
         match direct_route {
-            Err(error @ CommandError::Unreachable { .. }) => {
-                self.transport.connections.count_dropped(1);
-                Err(error)
-            }
+            Err(error @ CommandError::Unreachable { .. }) => Err(error),
             Err(error) if !send.relay || error == CommandError::Partitioned(to) => Err(error),
             // There is no direct route, but the message may be relayed.
             Err(_) => {
@@ -589,7 +589,10 @@ impl Parts<'_> {
             }
             Timer::Broadcast(timer) => self.broadcast.on_timer(cx, timer),
             Timer::Process(timer) => {
-                if let Some(delayed) = self.optional.processes(cx).on_timer(cx, timer) {
+                let processes = self.optional.processes(cx);
+                if !processes.on_flush_timer(cx, &mut self.transport, timer)
+                    && let Some(delayed) = processes.on_timer(cx, timer)
+                {
                     self.send_late(cx, timer.owner, delayed);
                 }
             }
@@ -692,18 +695,16 @@ impl Parts<'_> {
             return;
         }
 
-        match self.send_detached(cx, send) {
-            Ok(_) => {}
-            // The session goes on, so nothing else would fire the destination's monitors and links.
-            Err(CommandError::LaneDown(_) | CommandError::QueueFull(_))
-                if to != cx.me.instance.node =>
-            {
-                self.on_casts_lost(cx, to, 1);
-                let destination = Destination::of(&target);
-                let processes = self.optional.processes(cx);
-                processes.fail_channel(cx, &mut self.transport, (to, channel), Some(&destination));
-            }
-            Err(_) => self.optional.get_or_create(cx).waiting.count_lost_casts(1),
+        let Err(error) = self.send_detached(cx, send.clone()) else { return };
+        let is_full = matches!(error, CommandError::QueueFull(_));
+        let cause = if is_full { LossCause::SenderOverflow } else { LossCause::of_send(&error) };
+        cx.losses.record_message(cause, &send.destination, &send.payload);
+
+        // The session goes on, so nothing else would fire the destination's monitors and links.
+        if (is_full || error == CommandError::LaneDown(to)) && to != cx.me.instance.node {
+            cx.notify(Notification::MessagesDropped { node: to, count: 1 });
+            let processes = self.optional.processes(cx);
+            processes.fail_channel(cx, &mut self.transport, (to, channel), Some(&send.destination));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Node;
 use super::parts::Parts;
-use crate::interface::{Action, Answer, Context, Delivery, Outbox};
+use crate::interface::{Action, Answer, Context, Delivery, Notification, Outbox};
 use crate::processes::call::CallRoute;
 use crate::processes::{Addressee, Cancelable, Early, EarlyRequest};
 use crate::types::{Instant, Ticket};
@@ -51,7 +51,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Releases what is held for a mailbox or a function of the driver.
+    /// Releases what is held for a mailbox, a function or a subscription of the driver.
     pub(super) fn on_registered(&mut self, cx: &Context<'_>, name: Addressee) {
         self.optional.processes(cx).early_mail.on_registered(name);
     }
@@ -78,6 +78,33 @@ impl Parts<'_> {
         {
             self.deliver_or_hold(cx, message);
         }
+    }
+
+    /// Holds the broadcasts of peers that have no subscriber yet, among the actions from `first_action` on.
+    pub(super) fn hold_broadcasts(&mut self, cx: &mut Context<'_>, first_action: usize) {
+        if self.optional.get().is_some_and(|parts| parts.processes.early_mail.has_started()) {
+            return;
+        }
+        for action in cx.actions.split_off(first_action.min(cx.actions.len())) {
+            let item = match &action {
+                Action::DeliverBroadcast(it) if it.id.origin.node != cx.me.instance.node => {
+                    Some((it.target_handler(), Early::Broadcast(it.clone())))
+                }
+                &Action::Notify(Notification::SubscribersMissed { handler, count }) => {
+                    Some((handler, Early::Missed(handler, count)))
+                }
+                _ => None,
+            };
+            let item = item.filter(|(handler, _)| !self.broadcast.is_of_library(*handler));
+            if item.is_none_or(|(_, item)| self.optional.processes(cx).hold(cx, item).is_some()) {
+                cx.act(action);
+            }
+        }
+        // The broadcasts may have displaced other mail. All frames so far are in order.
+        if let Some(parts) = self.optional.get_mut() {
+            parts.calls.ordered = cx.actions.len();
+        }
+        self.finish(cx);
     }
 
     /// Holds a request that must wait for its name, or drops the held one that a frame withdraws.
@@ -120,6 +147,10 @@ impl Parts<'_> {
                     parts.processes.handle(cx, &mut self.transport, from, signal);
                 }
                 Early::Request(request) => self.serve_released(cx, request),
+                Early::Broadcast(message) => cx.act(Action::DeliverBroadcast(message)),
+                Early::Missed(handler, count) => {
+                    cx.notify(Notification::SubscribersMissed { handler, count });
+                }
             }
             self.propagate_changes(cx);
         }

@@ -11,6 +11,7 @@ mod fingerprint;
 mod id;
 pub(crate) mod limited;
 pub(crate) mod log;
+mod losses;
 #[doc(hidden)]
 pub(crate) mod ordered;
 pub(crate) mod panics;
@@ -51,6 +52,7 @@ pub use id::{
     Instance, LabelId, LabelName, MessageId, NAME_LIMIT, NodeId, NodeName, ProcessName, Tag,
     Ticket,
 };
+pub use losses::{LossCause, LossCounts, LossLedger};
 pub use process::{MonitorId, ProcessId, ReplyTo, RequestId, Serial, Target, TimerId};
 pub use random::Seed;
 pub(crate) use random::{Nonces, Random};

@@ -14,8 +14,10 @@ use crate::types::{
 
 /// The marker in the top 16 bits of a request number that says that the request has a timeout.
 const TIMED: u64 = 0x71AE;
-/// As [`TIMED`], for a request that also carries a trace context.
-const TRACED: u64 = 0x71AF;
+/// The flags of that marker which say that a trace context, and then an ordering key, follow the request.
+const HAS_TRACE: u64 = 0x01;
+const HAS_KEY: u64 = 0x10;
+const KEY_LENGTH: usize = size_of::<u64>();
 const NUMBER_BITS: u32 = 48;
 const OWNER_BITS: u32 = 40;
 
@@ -88,24 +90,31 @@ impl RequestHeader {
         let round_up = |left: Duration| u64::from(left.subsec_nanos().div_ceil(1_000_000));
         let time =
             timeout.map_or(0, |left| 1 + left.as_secs().min(1 << 32) * 1_000 + round_up(left));
-        let RequestId { owner, number } = &mut self.request;
-        if time >> (64 - OWNER_BITS) == 0
-            && owner.0 >> OWNER_BITS == 0
-            && *number >> NUMBER_BITS == 0
-        {
+        if time >> (64 - OWNER_BITS) == 0 && Self::can_mark(self.request) {
+            let RequestId { owner, number } = &mut self.request;
             owner.0 |= time << OWNER_BITS;
             *number |= TIMED << NUMBER_BITS;
         }
         self
     }
 
+    /// Whether the identifier of a request leaves room for the marker.
+    pub(crate) const fn can_mark(RequestId { owner, number }: RequestId) -> bool {
+        owner.0 >> OWNER_BITS == 0 && number >> NUMBER_BITS == 0
+    }
+
+    /// The flags of the marker. `None` if the header has no marker.
+    #[inline]
+    const fn flags(&self) -> Option<u64> {
+        let flags = (self.request.number >> NUMBER_BITS) ^ TIMED;
+        if flags & !(HAS_TRACE | HAS_KEY) == 0 { Some(flags) } else { None }
+    }
+
     /// Extracts the timeout that [`RequestHeader::with_timeout`] encoded, and restores the request
     /// ID. The outer `None` means that no timeout was encoded.
     pub fn take_timeout(&mut self) -> Option<Option<Duration>> {
+        self.flags()?;
         let RequestId { owner, number } = &mut self.request;
-        if !matches!(*number >> NUMBER_BITS, TIMED | TRACED) {
-            return None;
-        }
         let time = owner.0 >> OWNER_BITS;
         owner.0 &= (1 << OWNER_BITS) - 1;
         *number &= (1 << NUMBER_BITS) - 1;
@@ -115,13 +124,11 @@ impl RequestHeader {
     /// Subtracts the time for which a request has waited from its timeout, if it has one. Returns
     /// `false` if no time is left.
     pub(crate) fn shorten_timeout(&mut self, waited: Duration) -> bool {
-        let is_traced = self.request.number >> NUMBER_BITS == TRACED;
+        let flags = self.flags().unwrap_or(0);
         let Some(timeout) = self.take_timeout() else { return true };
         let left = timeout.map(|timeout| timeout.saturating_sub(waited));
         *self = self.clone().with_timeout(left);
-        if is_traced {
-            self.mark_trace();
-        }
+        self.request.number |= flags << NUMBER_BITS;
         left != Some(Duration::ZERO)
     }
 
@@ -134,32 +141,54 @@ impl RequestHeader {
     /// payload = request  trace_id[16]  span_id[8]  flags:u8
     /// ```
     pub const fn mark_trace(&mut self) -> bool {
-        let is_timed = self.request.number >> NUMBER_BITS == TIMED;
-        if is_timed {
-            self.request.number |= TRACED << NUMBER_BITS;
+        let is_unflagged = matches!(self.flags(), Some(0 | HAS_KEY));
+        if is_unflagged {
+            self.request.number |= HAS_TRACE << NUMBER_BITS;
         }
-        is_timed
+        is_unflagged
     }
 
-    /// Removes the trace context from a payload, and returns it. Call this before
+    /// Marks the payload as ending in an ordering key, which follows any trace context. The identifier must
+    /// [leave room](Self::can_mark) for that. A timeout that did not fit is left to the caller.
+    ///
+    /// ```text
+    /// number  = 0x71BE  number:48      or 0x71BF with a trace context
+    /// payload = request  [trace context]  key:u64
+    /// ```
+    pub(crate) const fn mark_key(&mut self) {
+        self.request.number |= (TIMED | HAS_KEY) << NUMBER_BITS;
+    }
+
+    /// The ordering key at the end of a payload. Call this before [`RequestHeader::take_trace`], which removes it.
+    #[inline]
+    pub(crate) fn ordering_key(&self, payload: &[u8]) -> Option<u64> {
+        self.flags().filter(|flags| flags & HAS_KEY != 0)?;
+        self.split_suffix(payload).1.last_chunk().copied().map(u64::from_be_bytes)
+    }
+
+    /// Removes all that follows the request from a payload, and returns the trace context. Call this before
     /// [`RequestHeader::take_timeout`], which removes the mark.
     #[inline]
     pub fn take_trace(&self, payload: &mut Bytes) -> Option<TraceParent> {
-        let (request, trace) = self.split_trace(payload);
+        let (request, suffix) = self.split_suffix(payload);
         let length = request.len();
-        let trace = TraceParent::from_bytes(trace);
+        let trace = suffix.get(..TraceParent::LENGTH).and_then(TraceParent::from_bytes);
         payload.truncate(length);
         trace
     }
 
-    /// Splits a payload into the request and the bytes of its trace context.
+    /// Splits a payload into the request, and the bytes of its trace context and its ordering key.
     #[inline]
-    pub(crate) const fn split_trace<'a>(&self, payload: &'a [u8]) -> (&'a [u8], &'a [u8]) {
-        match payload.len().checked_sub(TraceParent::LENGTH) {
-            Some(length) if self.request.number >> NUMBER_BITS == TRACED => {
-                payload.split_at(length)
-            }
-            _ => (payload, &[]),
+    pub(crate) const fn split_suffix<'a>(&self, payload: &'a [u8]) -> (&'a [u8], &'a [u8]) {
+        let suffix = match self.flags() {
+            None | Some(0) => return (payload, &[]),
+            Some(HAS_TRACE) => TraceParent::LENGTH,
+            Some(HAS_KEY) => KEY_LENGTH,
+            Some(_) => TraceParent::LENGTH + KEY_LENGTH,
+        };
+        match payload.len().checked_sub(suffix) {
+            Some(length) => payload.split_at(length),
+            None => (payload, &[]),
         }
     }
 }
@@ -283,6 +312,29 @@ mod tests {
         assert_eq!(sent.take_timeout(), Some(None));
         assert!(sent.request.is_cast());
         assert!([5, u64::MAX].iter().all(|number| !header(1, *number).request.is_cast()));
+    }
+
+    #[test]
+    fn an_ordering_key_follows_the_trace_context_and_survives_a_shortened_timeout() {
+        let trace = [1; TraceParent::LENGTH];
+        let key = [0, 0, 0, 0, 0, 0, 1, 2];
+        for (trace, number) in [(&[][..], 0x71BE_0000_0000_0005), (&trace, 0x71BF_0000_0000_0005)] {
+            let mut sent = header(1, 5).with_timeout(Some(Duration::from_secs(2)));
+            sent.mark_key();
+            assert!(trace.is_empty() || sent.mark_trace());
+            assert!(sent.shorten_timeout(Duration::from_secs(1)));
+            assert_eq!(sent.request.number, number);
+
+            let mut payload = Bytes::from([b"request", trace, &key].concat());
+            assert_eq!(sent.ordering_key(&payload), Some(258));
+            assert_eq!(sent.take_trace(&mut payload).is_none(), trace.is_empty());
+            assert_eq!(payload, "request");
+            assert_eq!(
+                (sent.take_timeout(), sent),
+                (Some(Some(Duration::from_secs(1))), header(1, 5))
+            );
+        }
+        assert_eq!(header(1, 5).with_timeout(None).ordering_key(&key), None);
     }
 
     #[test]

@@ -36,6 +36,9 @@ pub const BASELINE_FEATURES: u64 = 0x1_07C8_5BBB;
 /// connector did. See [`Hello::begins_tls`].
 pub const FEATURE_TLS: u64 = 1 << 2;
 
+/// The [`Hello::features`] bit for all that 0.3.0 adds: a request to a function may carry its ordering key.
+pub(crate) const FEATURES_OF_0_3: u64 = 1 << 28;
+
 const MAGIC: [u8; 8] = *b"PARTISAN";
 
 /// Random bytes that are used once.

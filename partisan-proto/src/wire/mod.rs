@@ -63,6 +63,7 @@ mod header;
 mod hello;
 pub(crate) mod hyparview;
 pub(crate) mod lease;
+mod notice;
 pub(crate) mod on_demand;
 pub(crate) mod partition;
 pub(crate) mod plumtree;
@@ -112,6 +113,7 @@ pub(crate) use frame::{FRAME_PREFIX, encode_app, encode_reply, encode_request, p
 pub use frames::Frames;
 pub(crate) use frames::peek_process_message;
 pub use hash::StableHasher;
+pub(crate) use hello::FEATURES_OF_0_3;
 pub use hello::{
     BASELINE_FEATURES, FEATURE_TLS, Hello, Nonce, PROTOCOL_VERSION, Role, VersionRange,
 };
@@ -121,6 +123,7 @@ pub(crate) use hyparview::{
     ShuffleReply, Switch, Verdict, Walk,
 };
 pub(crate) use lease::LeaseMessage;
+pub(crate) use notice::{ProcessNotice, read_notice, write_notice};
 pub(crate) use on_demand::{
     ADDRESS_HANDLER, ADDRESS_HANDLER_ID, AddressAnnouncement, DIALS_ON_DEMAND, DIALS_PREFERRED,
     DIALS_VOTER, FEATURE_ON_DEMAND, MAX_SOUGHT, OnDemandMessage,

@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::DecodeError;
 use super::varint::{put_varint, take_varint, varint_len};
+use super::{DecodeError, Destination};
 use crate::types::read_flat;
 use crate::types::{
     ChannelName, ExitReason, Incarnation, MonitorId, NodeId, ProcessId, ProcessName, RequestId,
@@ -196,6 +196,14 @@ impl TargetAt {
         match target {
             Target::Process(process) => Self::Process(ProcessAt::of(*process)),
             Target::Name(_, name) => Self::Name(name.clone()),
+        }
+    }
+
+    /// The address of the process that a message is for. `None` if no process can have it.
+    pub(crate) fn of_destination(destination: &Destination) -> Option<Self> {
+        match destination {
+            Destination::Process(process) => Some(Self::Process(*process)),
+            _ => ProcessName::new(destination.as_name()?).ok().map(Self::Name),
         }
     }
 }

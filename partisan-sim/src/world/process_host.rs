@@ -101,7 +101,7 @@ impl Processes {
         self.callbacks.remove(&number)
     }
 
-    pub(crate) const fn traffic(&self) -> ProcessTraffic {
+    pub(crate) fn traffic(&self) -> ProcessTraffic {
         let HostCounters {
             delivered, undeliverable, overflowed, warnings, errors, casts_lost, ..
         } = self.host.counters();

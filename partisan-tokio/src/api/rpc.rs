@@ -200,9 +200,10 @@ impl Node {
     /// [`running_functions`](crate::settings::DriverConfig::running_functions). It queues further
     /// ones, and starts them in FIFO order. The queue holds 64 MiB, where a cast counts 256 bytes
     /// more than its argument. Beyond that, the node refuses casts. A call may overtake a queued cast.
+    /// Otherwise, requests with one channel and ordering key begin in order.
     ///
     /// `Ok` does not mean that the function runs. A cast that another node refuses, or that cannot
-    /// be sent, is logged and counted in this node's `casts_lost`. This node
+    /// be sent, is logged and counted among this node's [losses](crate::operations::LossCause). This node
     /// also logs a warning if the function does not exist, cannot decode the argument or returns an
     /// error, provided that it learns of that within the timeout. For a cast that was queued, the
     /// function's node logs that warning.

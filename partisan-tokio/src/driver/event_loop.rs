@@ -419,7 +419,6 @@ impl EventLoop {
 
         if self.out.wake_at.is_some_and(|(at, _)| at <= self.now) {
             self.feed(Event::Wake);
-            self.count_lost_casts();
         }
 
         self.settle();
@@ -558,7 +557,11 @@ impl EventLoop {
     }
 
     pub(super) fn feed_core(&mut self, event: Event) {
-        let observed = DriverView { driver: &self.driver, connections: &self.connections };
+        let observed = DriverView {
+            driver: &self.driver,
+            connections: &self.connections,
+            processes: &self.processes.entries,
+        };
         self.core.handle_with(self.now, event, &observed, &mut self.out);
     }
 

@@ -2,6 +2,7 @@
 //! calls and casts that wait, forwards senders' requests for a session on demand, and lets the core
 //! check whether a session is in use.
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -17,6 +18,7 @@ use super::Driver;
 use super::connections::Connection;
 use super::event_loop::EventLoop;
 use super::processes::OperationSender;
+use super::processes::registry::ProcessEntry;
 use super::sending::Awaited;
 use crate::types::sync::Mutex;
 
@@ -73,10 +75,16 @@ impl Drop for BlockedSend {
 }
 
 /// The driver state that the core can query while it handles an event.
-#[derive(Debug)]
 pub(super) struct DriverView<'a> {
     pub(super) driver: &'a Driver,
     pub(super) connections: &'a OrderedMap<ConnectionId, Arc<Connection>>,
+    pub(super) processes: &'a OrderedMap<Serial, ProcessEntry>,
+}
+
+impl fmt::Debug for DriverView<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DriverView").finish_non_exhaustive()
+    }
 }
 
 impl Receivers for DriverView<'_> {
@@ -87,6 +95,10 @@ impl Receivers for DriverView<'_> {
     fn admits_detached(&self, destination: &Destination) -> bool {
         let mailbox = self.driver.mailboxes.find(destination);
         mailbox.is_none_or(|mailbox| mailbox.update(|admission, _| admission.admits_detached()))
+    }
+
+    fn defer_exit(&self, process: Serial) -> bool {
+        self.processes.get(&process).is_some_and(|entry| entry.state.defer_exit())
     }
 
     fn frames_sent(&self, lane: ConnectionId) -> u64 {

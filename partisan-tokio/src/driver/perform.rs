@@ -101,20 +101,11 @@ impl EventLoop {
                 if let Notification::LaneFailing(_) = notification {
                     self.driver.overviews.expect_concerns();
                 }
-                if let Notification::MessagesDropped { .. } = notification {
-                    self.count_lost_casts();
-                }
                 if let Notification::ExchangeEnded { exchange, handler, .. } = notification {
                     self.driver.query_handlers.on_exchange_ended(handler, exchange);
                 }
                 self.driver.emit(NodeEvent::Notification(notification));
             }
-        }
-    }
-
-    pub(super) fn count_lost_casts(&mut self) {
-        if let lost @ 1.. = self.core.take_lost_casts() {
-            self.driver.counters.casts_lost.fetch_add(lost, Ordering::Relaxed);
         }
     }
 

@@ -6,7 +6,6 @@
 use std::cell::Cell;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use partisan_proto::driver::queues::Share;
@@ -14,9 +13,9 @@ use partisan_proto::interface::{Lane, Server};
 use partisan_proto::internals::driver::drop_trailer;
 use partisan_proto::internals::driver::fast_path::{LanePicker, SendPath};
 use partisan_proto::internals::wire::{AppHeader, FRAME_PREFIX};
-use partisan_proto::types::{CallError, Failure, HandlerId};
+use partisan_proto::types::{CallError, Failure, HandlerId, LossCause};
 use partisan_proto::wire::Destination;
-use partisan_proto::{ChannelId, CommandError, Instant, NodeId};
+use partisan_proto::{ChannelId, CommandError, Instant, NodeId, ProcessName};
 use tokio::sync::OwnedMutexGuard;
 
 use super::Driver;
@@ -196,11 +195,11 @@ impl Driver {
         }
     }
 
-    /// Counts and logs a lost message whose sender gets no error. Warnings back off exponentially,
-    /// so that a node that stays down does not flood the log.
+    /// Logs a lost message whose sender gets no error. Warnings back off exponentially, so that a node that stays down
+    /// does not flood the log.
     #[cold]
-    pub(crate) fn on_cast_lost(&self, to: NodeId, error: &SendError) {
-        let lost = self.counters.casts_lost.fetch_add(1, Ordering::Relaxed) + 1;
+    pub(crate) fn log_lost_cast(&self, to: NodeId, error: &SendError) {
+        let lost = self.losses.counts().casts_lost();
         caught(|| match error {
             SendError::Encode(_) => tracing::warn!(%to, %error, lost, "a cast was not sent"),
             SendError::Command(_) if lost.is_power_of_two() => {
@@ -210,24 +209,44 @@ impl Driver {
         });
     }
 
-    /// Logs an `rpc_cast` that has failed. One that was not sent, or found no capacity, counts as lost.
-    pub(crate) fn on_cast_outcome(&self, server: &Server, outcome: &Result<Bytes, CallError>) {
-        let Server::Function(to, function) = server else { return };
-        let cause = match outcome {
-            Err(CallError::NotSent(error)) => return self.on_cast_lost(*to, &error.clone().into()),
-            Err(CallError::Failed(Failure::Overloaded)) => return self.on_cast_refused(*to),
-            Err(CallError::Failed(Failure::NoFunction)) => "there is no such function",
-            Err(CallError::Failed(Failure::NotUnderstood)) => "its argument has another type",
+    /// Records and logs an `rpc_cast` that has failed. The name of its function is unknown after its timeout.
+    pub(crate) fn on_cast_failed(
+        &self,
+        to: NodeId,
+        function: Option<&ProcessName>,
+        error: &CallError,
+    ) {
+        LossCause::of_rpc_cast(error).into_iter().for_each(|cause| self.losses.record(cause, 1));
+        let cause = match error {
+            CallError::NotSent(error) => return self.log_lost_cast(to, &error.clone().into()),
+            CallError::Failed(Failure::Overloaded) => return self.log_refused_cast(to),
+            CallError::Failed(Failure::NoFunction) => "there is no such function",
+            CallError::Failed(Failure::NotUnderstood) => "its argument has another type",
             // The error itself is the application's data.
-            Err(CallError::Failed(Failure::Thrown(_))) => "the function returned an error",
-            Err(CallError::NoConnection) => "its connection was lost, so it may not have run",
+            CallError::Failed(Failure::Thrown(_)) => "the function returned an error",
+            CallError::NoConnection => "its connection was lost, so it may not have run",
             // The function may have succeeded, or its own node has logged its panic.
             _ => return,
         };
 
+        let Some(function) = function else { return };
         let text = format!("an `rpc_cast` of `{function}` failed: {cause}");
         if self.counters.failed_casts.lock().admit(&text) {
             caught(|| tracing::warn!(%to, "{text}"));
+        }
+    }
+
+    /// Like [`Driver::on_cast_failed`], for any outcome.
+    pub(crate) fn on_cast_outcome(&self, server: &Server, outcome: &Result<Bytes, CallError>) {
+        if let (Server::Function(to, function), Err(error)) = (server, outcome) {
+            self.on_cast_failed(*to, Some(function), error);
+        }
+    }
+
+    fn log_refused_cast(&self, to: NodeId) {
+        const TEXT: &str = "an `rpc_cast` was refused: its node is overloaded or shutting down";
+        if self.counters.failed_casts.lock().admit(TEXT) {
+            caught(|| tracing::warn!(%to, lost = self.losses.counts().casts_lost(), "{TEXT}"));
         }
     }
 

@@ -164,7 +164,7 @@ pub(crate) struct Publishers {
 }
 
 /// Serializes publishers, so that messages are sent in the order of their stamps. A publisher holds that of
-/// its topic, and meanwhile that of one pattern at a time.
+/// its topic, and meanwhile those of its patterns, each until the copies for that pattern are sent.
 #[derive(Debug)]
 pub(crate) struct PublishLock {
     pub(crate) of: Publishers,
@@ -181,6 +181,11 @@ pub(crate) struct PublishState {
 }
 
 impl PublishLock {
+    #[inline]
+    pub(crate) fn try_lock(&self) -> Option<tokio::sync::MutexGuard<'_, PublishState>> {
+        self.state.try_lock().ok()
+    }
+
     #[inline]
     pub(crate) async fn lock(&self) -> tokio::sync::MutexGuard<'_, PublishState> {
         // Try the lock first. Always awaiting it would yield to other tasks so often that

@@ -19,6 +19,7 @@ use partisan_proto::internals::services::{NodeNames, RttEstimator};
 use partisan_proto::processes::Effect;
 use partisan_proto::processes::keyed::SharedLimits;
 use partisan_proto::types::{CloseReason, Instance, Serial};
+use partisan_proto::types::{LossCause, LossCounts, LossLedger};
 use partisan_proto::{Address, Config, Instant, NodeId, NodeName, Notification, ProcessId};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 use tokio::time::Instant as Clock;
@@ -75,7 +76,10 @@ pub struct NodeCounters {
     pub accept_errors: u64,
     /// Failed attempts to store the membership.
     pub persist_failures: u64,
-    /// Messages for a name that was not registered, or for a process that had exited.
+    /// The messages that this node has dropped, by cause.
+    pub losses: LossCounts,
+    /// Messages without a receiver, or whose receiver has exited before it took them: [`LossCause::NoReceiver`] and
+    /// [`LossCause::Unhandled`].
     pub undeliverable: u64,
     /// Messages to the inbox that were dropped because it was full and the application had not
     /// opened it within a minute of the node's start.
@@ -94,8 +98,8 @@ pub struct NodeCounters {
     pub reported_errors: u64,
     /// Warnings that behaviors reported.
     pub reported_warnings: u64,
-    /// Casts, `rpc_cast`s and messages of actors that could not be sent, and `rpc_cast`s that their node has
-    /// refused. Casts to servers that were first queued for a session on demand count in `OnDemandCounters::dropped` instead.
+    /// Casts, `rpc_cast`s and messages of actors that could not be sent or were refused: [`LossCause::Unreachable`],
+    /// [`LossCause::Unsendable`], [`LossCause::SenderOverflow`] and [`LossCause::Refused`].
     pub casts_lost: u64,
     /// Keyed servers that were killed when their grace period expired. Kills during a shard handoff
     /// are counted when the handoff completes.
@@ -112,7 +116,6 @@ pub(crate) struct DriverCounters {
     pub(crate) errors: AtomicU64,
     pub(crate) warnings: AtomicU64,
     pub(crate) report_limit: Mutex<ReportLimit>,
-    pub(crate) casts_lost: AtomicU64,
     pub(crate) failed_casts: Mutex<LogLimit>,
     pub(crate) refused_types: Refusals,
     pub(crate) refused_releases: Mutex<LogLimit>,
@@ -233,6 +236,7 @@ pub(crate) struct Driver {
 
     // Metrics and readiness.
     pub(crate) counters: DriverCounters,
+    pub(crate) losses: LossLedger,
     pub(crate) protocol_counters: Mutex<Counters>,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) readiness: Mutex<Readiness>,
@@ -304,6 +308,7 @@ impl Driver {
 
         let Instance { node, incarnation: birth } = core.instance();
         let config = Arc::clone(core.config());
+        let losses = core.loss_ledger();
         let driver = Self {
             published: ArcSwap::from_pointee(Published::first(core)),
             version: watch::Sender::new(0),
@@ -321,20 +326,25 @@ impl Driver {
             handled: CallMetrics::new(),
             intake: Intake::new(),
             bursts: Bursts::new(),
-            mailboxes: Arc::new(Mailboxes::new(&limits, birth)),
+            mailboxes: Arc::new(Mailboxes::new(&limits, birth, losses)),
             subscriptions: Arc::new(Subscriptions::new(&limits, &config.broadcast)),
             query_handlers: Arc::new(QueryHandlers::new(limits.answer_deadline, &config.broadcast)),
             loop_capacity: Arc::clone(&room),
             operations: OperationSender::new(sender, send_gate.clone(), room, limits.loop_bytes),
             own: Arc::new(ProcessState::new(ProcessId { node, birth, serial: Serial::NODE }, 1, 1)),
             serials: AtomicU64::new(Serial::NODE.0),
-            functions: Functions::new(limits.running_functions),
+            functions: Functions::new(limits.running_functions, losses.clone()),
             services: Services::default(),
             overviews: Overviews::default(),
             tags: Mutex::new(Tags::from_first(core.spec().tags().iter().cloned())),
-            interception: Arc::new(Interception::new(limits.delayed_messages, Clock::now())),
+            interception: Arc::new(Interception::new(
+                limits.delayed_messages,
+                Clock::now(),
+                losses,
+            )),
             steady: machine.start_clock(),
             counters: DriverCounters::default(),
+            losses: losses.clone(),
             protocol_counters: Mutex::new(Counters::default()),
             traffic: Arc::default(),
             readiness: Mutex::new(prepared.readiness),
@@ -463,18 +473,20 @@ impl Driver {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let mut protocol = *self.protocol_counters.lock();
         protocol.calls = self.calls.counters();
+        let losses = self.losses.counts();
         NodeCounters {
             protocol,
+            losses,
             accept_errors: read(&self.counters.accept_errors),
             persist_failures: read(&self.store_status.failures),
-            undeliverable: read(&self.mailboxes.undeliverable),
-            unopened: self.mailboxes.unopened(),
-            unreceived: read(&self.subscriptions.unreceived),
+            undeliverable: losses.undeliverable(),
+            unopened: losses.of(LossCause::UnopenedInbox),
+            unreceived: losses.unreceived(),
             stalled: read(&self.counters.stalled),
             uninterposed: self.interception.refused(),
             reported_errors: read(&self.counters.errors),
             reported_warnings: read(&self.counters.warnings),
-            casts_lost: read(&self.counters.casts_lost),
+            casts_lost: losses.casts_lost(),
             servers_killed: read(&self.counters.servers_killed),
             runtime_lags: read(&self.counters.runtime_lags),
         }

@@ -1,9 +1,10 @@
 //! Tells the core of a starting node what only the driver knows: the names of mailboxes and
-//! functions, and the end of the startup.
+//! functions, its subscriptions, and the end of the startup.
 
 use std::sync::atomic::Ordering;
 
 use partisan_proto::Event;
+use partisan_proto::types::HandlerId;
 
 use super::Driver;
 use super::event_loop::EventLoop;
@@ -32,12 +33,21 @@ impl Driver {
 
     fn on_registered(&self, name: &str, to_event: fn(String) -> Event) {
         if self.is_starting() {
-            let name = name.to_owned();
-            self.operations.run(move |it| {
-                it.tell_core(to_event(name));
-                it.perform_all();
-            });
+            self.tell_starting_core(to_event(name.to_owned()));
         }
+    }
+
+    pub(crate) fn on_subscribed(&self, handler: HandlerId) {
+        if self.is_starting() {
+            self.tell_starting_core(Event::Subscribed { handler });
+        }
+    }
+
+    fn tell_starting_core(&self, event: Event) {
+        self.operations.run(move |it| {
+            it.tell_core(event);
+            it.perform_all();
+        });
     }
 
     pub(crate) fn finish_startup(&self) {

@@ -34,14 +34,14 @@ impl NodeCounters {
     /// All counters by name, as `partisan ctl counters` shows them.
     ///
     /// [The manual](crate::manual::operations#counters-to-alert-on) says which ones to alert on. Each of those is the
-    /// field of the same name, here or in `protocol`, with three exceptions: `broadcasts_missed` is
+    /// field of the same name, here or in `protocol`, with four exceptions: `messages_lost` is `losses.faults()`, `broadcasts_missed` is
     /// `protocol.broadcast.missed`, `broadcast_skips` is `protocol.broadcast.skipped`, and `reliable_expired` is
     /// `protocol.delivery.expired`.
     #[must_use]
     pub fn named(&self) -> BTreeMap<&'static str, u64> {
         let failures = failures(self).map(|(_, name, count)| (name, count));
         let others = all(self).into_iter().map(|(name, _, count)| (name, count));
-        others.chain(failures).collect()
+        others.chain(failures).chain([("messages_lost", self.losses.faults())]).collect()
     }
 }
 
@@ -66,7 +66,7 @@ fn driver(all: &NodeCounters) -> [Counter; 10] {
         ("persist_failures", "Failed attempts to store the membership.", all.persist_failures),
         (
             "undeliverable",
-            "Messages for a name without a mailbox, or for a process that had exited.",
+            "Messages without a receiver, or whose receiver exited before it took them.",
             all.undeliverable,
         ),
         (
@@ -300,7 +300,7 @@ mod tests {
     #[test]
     fn no_two_counters_share_a_name() {
         let counters = NodeCounters::default();
-        let count = failures(&counters).len() + all(&counters).len();
+        let count = failures(&counters).len() + all(&counters).len() + 1;
         assert_eq!(counters.named().len(), count);
     }
 }

@@ -113,6 +113,12 @@ pub(crate) fn metrics(sample: &Sample, overview: &Overview, named: usize) -> Vec
         failures.into_iter().map(reason).collect(),
     ));
 
+    let faults = sample.counters.losses.iter().filter(|(cause, _)| cause.is_fault());
+    let by_cause =
+        faults.map(|(cause, count)| (vec![("cause", cause.name().into())], count as f64));
+    let help = "Messages that this node has dropped because of a fault.";
+    all.push(Metric::new(Kind::Counter, "messages_lost", help, by_cause.collect()));
+
     all.extend(counters::all(&sample.counters).into_iter().map(counter));
     all
 }

@@ -195,7 +195,9 @@ pub enum NodeError {
     BadName(NameError),
     /// The name is one of those reserved for the node itself
     /// ([`ProcessName::RESERVED`](partisan_proto::ProcessName::RESERVED)).
-    #[error("names that begin with `partisan.` are reserved; choose a name other than `{0}`")]
+    #[error(
+        "the name `{0}` is reserved for the library; choose one that does not begin with `partisan`"
+    )]
     ReservedName(String),
     /// No label for causal delivery with this name is configured.
     #[error("label `{0}` is not configured here; add it to `delivery.labels`, on every node")]

@@ -14,8 +14,8 @@ use crate::types::{
     ChannelId, Epoch, Incarnation, Instance, Misbehaviour, NodeId, NodeSpec, Nonces, Refusal, Seed,
 };
 use crate::wire::{
-    BASELINE_FEATURES, FEATURE_BROADCAST_BATCHES, FEATURE_ON_DEMAND, FEATURE_TLS, Hello, Role,
-    VersionRange,
+    BASELINE_FEATURES, FEATURE_BROADCAST_BATCHES, FEATURE_ON_DEMAND, FEATURE_TLS, FEATURES_OF_0_3,
+    Hello, Role, VersionRange,
 };
 
 /// What all handshakes of a node share: the source of its hellos and proofs.
@@ -101,6 +101,7 @@ impl Identity {
         Hello {
             versions: VersionRange::OURS,
             features: BASELINE_FEATURES
+                | FEATURES_OF_0_3
                 | u64::from(of.dial_kind)
                 | self.discovery.features(cx)
                 | if config.on_demand.enabled { FEATURE_ON_DEMAND } else { 0 }

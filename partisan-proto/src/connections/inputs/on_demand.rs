@@ -42,11 +42,6 @@ impl Connections {
         self.engine.demands.as_mut().is_some_and(|demands| demands.abandon_preferred(cx, node))
     }
 
-    pub(crate) fn count_dropped(&mut self, messages: u64) {
-        let Some(demands) = &mut self.engine.demands else { return };
-        demands.counters.dropped += messages;
-    }
-
     /// Advances all on-demand state for a node, and sets the timer for the next poll.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, users: &impl Users, node: NodeId) {
         let backlog = self.poll_backlog(cx, users, node);

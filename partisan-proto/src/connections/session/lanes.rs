@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::Session;
 use crate::channels::{Input, LaneInfo, LaneState, Output};
 use crate::connections::table::Table;
+use crate::connections::unconfirmed;
 use crate::connections::{ConnectionInfo, Slot};
 use crate::interface::{Change, Context, Notification, Step, Timer};
 use crate::types::{ChannelId, CloseReason, ConnectionId, Instant, Refusal};
@@ -77,6 +78,9 @@ impl Session {
             cx.timers.cancel(slot.timer());
             if let LaneState::Open(id) | LaneState::Dialing(id) = lane.state {
                 let reason = if slot.is_membership() { reason } else { CloseReason::SessionOver };
+                if let Some(open) = table.open(id).filter(|_| !flush) {
+                    unconfirmed::count_broken(cx, id, open);
+                }
                 table.close(cx, id, reason, flush);
                 self.update_lanes(cx, Input::Closed { connection: id });
             }

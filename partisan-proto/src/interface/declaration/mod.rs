@@ -11,9 +11,11 @@
 
 pub(crate) mod services;
 
+use bytes::Bytes;
+
 use self::services::DECLARATIONS;
 use super::marked::Mark;
-use crate::types::{ExitReason, HandlerId};
+use crate::types::{ExitReason, HandlerId, LossCause, LossLedger};
 use crate::wire::Destination;
 
 /// The reserved names and the special treatment of one service.
@@ -154,10 +156,36 @@ pub fn is_unreported_message(destination: &Destination, payload: &[u8], may_rela
     let is_unmarked = || DECLARATIONS.iter().any(|service| (service.is_unmarked_message)(payload));
     match destination {
         Destination::Inbox => true,
-        Destination::Process(_) => {
-            !(is_publication(payload) || Mark::is_on(payload) || (may_relay && is_unmarked()))
-        }
+        Destination::Process(_) => is_application_payload(payload) && !(may_relay && is_unmarked()),
         Destination::Name(_) => !destination.as_name().is_some_and(is_service),
+    }
+}
+
+/// Whether a message for a process is neither a publication nor a marked message of the library.
+#[inline]
+pub(crate) fn is_application_payload(payload: &[u8]) -> bool {
+    !is_publication(payload) && !Mark::is_on(payload)
+}
+
+/// The library repairs or reports the loss of its own messages, so these count only those of the application.
+impl LossLedger {
+    /// Records that a message for this destination was dropped.
+    #[cold]
+    #[doc(hidden)]
+    pub fn record_message(&self, cause: LossCause, destination: &Destination, payload: &[u8]) {
+        let may_relay = true;
+        self.record(cause, is_unreported_message(destination, payload, may_relay).into());
+    }
+
+    /// Records that messages were dropped at a mailbox of the application.
+    #[doc(hidden)]
+    pub fn record_payloads<'a>(
+        &self,
+        cause: LossCause,
+        payloads: impl IntoIterator<Item = &'a Bytes>,
+    ) {
+        let count = payloads.into_iter().filter(|payload| is_application_payload(payload)).count();
+        self.record(cause, count as u64);
     }
 }
 
@@ -169,6 +197,11 @@ pub(crate) fn is_control_request(payload: &[u8]) -> bool {
 
 pub(crate) fn is_control_handler(handler: HandlerId) -> bool {
     DECLARATIONS.iter().any(|service| service.control_handlers.contains(&handler))
+}
+
+pub(crate) fn is_library_handler(handler: HandlerId) -> bool {
+    is_control_handler(handler)
+        || on_demand_handlers().any(|it| HandlerId::of_library(it) == handler)
 }
 
 pub(crate) fn is_reserved_lease(name: &str) -> bool {

@@ -509,6 +509,10 @@ impl Broadcasts {
         self.active.as_ref().map_or(ChannelId::DEFAULT, |it| it.resources.handlers.channel(handler))
     }
 
+    pub(crate) fn is_of_library(&self, handler: HandlerId) -> bool {
+        self.active.as_ref().is_some_and(|it| it.resources.handlers.is_library(handler))
+    }
+
     /// The running exchanges.
     pub(crate) fn exchanges(&self) -> Vec<ExchangeInfo> {
         self.engine().map(|engine| engine.exchanges.running()).unwrap_or_default()

@@ -14,7 +14,7 @@ use super::sending::want_session;
 use crate::interface::oversize::fit;
 use crate::interface::{Action, Answer, Context, Delivery, Lane, Routes, Send, Transport};
 use crate::types::ordered::OrderedSet;
-use crate::types::{ChannelId, CommandError, Instance, NodeId};
+use crate::types::{ChannelId, CommandError, Instance, LossCause, NodeId};
 use crate::wire::{Frame, NewestHeader};
 
 /// More than the header of any value, with the longest destination.
@@ -52,7 +52,7 @@ impl Deliveries {
         self.places += outgoing.newest.len() - places_before;
         let (place, superseded) = stored.ok_or(CommandError::TooManyPlaces { limit })?;
         outgoing.newest_at = cx.now;
-        self.counters.superseded += u64::from(superseded);
+        cx.losses.record(LossCause::Superseded, superseded.into());
 
         want_session(cx, to);
         self.flush_newest(cx, transport, to, &[place], &mut OrderedSet::new());
@@ -116,7 +116,7 @@ impl Deliveries {
                 Err(error) if error.is_permanent() => {
                     outgoing.newest.remove(place);
                     self.places -= 1;
-                    self.counters.expired += 1;
+                    cx.losses.record(LossCause::Expired, 1);
                 }
                 // Any other error is temporary, so the message stays unsent for a later flush.
                 Err(_) => _ = congested.insert(lane),
@@ -136,7 +136,7 @@ impl Deliveries {
                 let bytes = frame.payload_frame_len();
                 match cx.routes.lane(*to, lane.channel, lane.key, bytes, |_| 0) {
                     Ok(connection) => cx.send_on(connection, frame),
-                    Err(_) => self.counters.expired += 1,
+                    Err(_) => cx.losses.record(LossCause::Expired, 1),
                 }
             }
         }
@@ -189,7 +189,7 @@ impl Deliveries {
         {
             let dropped = outgoing.newest.forget();
             self.places -= dropped;
-            self.counters.expired += dropped as u64;
+            cx.losses.record(LossCause::Expired, dropped as u64);
         }
     }
 }

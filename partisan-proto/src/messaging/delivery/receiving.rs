@@ -14,7 +14,7 @@ use super::reused_numbers::hash_content;
 use crate::interface::{Action, Change, Context, Delivery, Parcel, RelayTransport, Step, Timer};
 use crate::messaging::relay::known::OLD_INCARNATION_TIMEOUT;
 use crate::types::planted::Bug;
-use crate::types::{ChannelId, Duration, Instance, LabelId, NodeId};
+use crate::types::{ChannelId, Duration, Instance, LabelId, LossCause, NodeId};
 use crate::wire::{
     Acknowledgement, CausalHeader, ControlMessage, Dependency, Destination, InOrder, RelayedFrame,
     ReliableHeader,
@@ -291,6 +291,7 @@ impl Deliveries {
             cx.act(Action::Deliver(delivery));
         } else {
             self.counters.duplicates += 1;
+            cx.losses.record(LossCause::Duplicate, 1);
         }
 
         // Messages of an earlier incarnation are not acknowledged.

@@ -18,7 +18,8 @@ use crate::interface::{
 };
 use crate::types::ordered::OrderedSet;
 use crate::types::{
-    ChannelId, CommandError, ConnectionId, Duration, Instance, LabelId, NodeId, ReachError, Ticket,
+    ChannelId, CommandError, ConnectionId, Duration, Instance, LabelId, LossCause, NodeId,
+    ReachError, Ticket,
 };
 use crate::wire::Acknowledgement;
 
@@ -446,7 +447,7 @@ impl Deliveries {
         let could_relay_more = self.has_room_in_all_windows(cx, to);
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let mut expired = outgoing.expired(cx.now);
-        self.counters.expired += expired.len() as u64;
+        cx.losses.record(LossCause::Expired, expired.len() as u64);
         if let Some(reason) = outgoing.unreachable {
             // Messages that were never transmitted fail with `Unreachable`, because they
             // certainly did not arrive. For the others the outcome is unknown.

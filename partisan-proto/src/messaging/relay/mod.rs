@@ -77,7 +77,7 @@ use bytes::Bytes;
 
 use crate::interface::declaration::{is_broadcast_answer, is_flood_answer, is_publication};
 use crate::interface::{Action, Change, Context, Delivery, Lane, Notification, Parcel, Transport};
-use crate::types::{ChannelId, CommandError, Duration, Instance, Instant, NodeId};
+use crate::types::{ChannelId, CommandError, Duration, Instance, Instant, LossCause, NodeId};
 use crate::wire::{
     ControlMessage, Frame, MAX_RELAY_TTL, RelayFailure, RelayHeader, RelayId, RelayMessage,
     RelayNotice, RelayedFrame, StableHasher,
@@ -220,12 +220,12 @@ impl Relay {
         if transit.header.ttl + transit.header.hops > MAX_RELAY_TTL {
             // Only the target may receive a message with this many hops. Forwarding it would exceed
             // the hop limit that peers accept.
-            self.counters.ended += 1;
+            cx.losses.record(LossCause::NotRelayed, 1);
             return;
         }
 
         if let Err(error) = self.forward(cx, transport, &transit) {
-            self.counters.ended += 1;
+            cx.losses.record(LossCause::NotRelayed, 1);
             let reason = failure(&error, &transit);
             // Report even a flooded message if it is too large for the target, because then no
             // other copy can arrive either.
@@ -448,7 +448,9 @@ impl Relay {
         transport: &mut impl Transport,
         transit: &InTransit,
     ) {
-        self.counters.ended += u64::from(self.flood(cx, transport, transit).is_err());
+        if self.flood(cx, transport, transit).is_err() {
+            cx.losses.record(LossCause::NotRelayed, 1);
+        }
         if transit.from.is_some() {
             let notice = Box::new(notice(&transit.header));
             self.send_notice(cx, transit.header.id.origin, RelayMessage::Astray(notice));
@@ -489,7 +491,7 @@ impl Relay {
     /// Drops queued messages that could not be sent, and reports the unicast ones as failed.
     fn drop_unsent(&mut self, cx: &mut Context<'_>, stuck: Vec<Queued>) {
         for Queued { transit, .. } in stuck {
-            self.counters.ended += 1;
+            cx.losses.record(LossCause::NotRelayed, 1);
             if !transit.header.flooded {
                 self.send_failure(cx, &transit.header, RelayFailure::NoWay);
             }

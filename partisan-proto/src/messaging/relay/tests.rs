@@ -143,7 +143,8 @@ impl World {
     }
 
     fn counters(&self, number: usize) -> RelayCounters {
-        self.relays[number].counters()
+        let ended = self.net.nodes[number].losses.count(LossCause::NotRelayed);
+        RelayCounters { ended, ..self.relays[number].counters() }
     }
 
     /// The sender, the receiver and the message of each transmission.

@@ -13,9 +13,7 @@
 
 use super::{Entry, Node, Parts};
 use crate::connections::Need;
-use crate::interface::{
-    Answer, Command, Context, Event, Lane, Notification, Outbox, Receivers, Routes, Send,
-};
+use crate::interface::{Answer, Command, Context, Event, Lane, Outbox, Receivers, Routes, Send};
 use crate::messaging::fast_path::SendPath;
 use crate::processes::host::Sender;
 use crate::types::{ChannelId, CommandError, Instant, NodeId, Serial, Ticket, log};
@@ -25,13 +23,6 @@ use crate::wire::Destination;
 const MAX_BYTES_WITH_SIGNALS: usize = 4 << 20;
 
 impl Node {
-    /// Takes the number of casts that were dropped after they had waited for a member to connect, or for
-    /// their timer. A driver adds it to its own count of lost casts.
-    #[doc(hidden)]
-    pub fn take_lost_casts(&mut self) -> u64 {
-        self.optional.get_mut().map_or(0, |parts| core::mem::take(&mut parts.waiting.lost_casts))
-    }
-
     /// Handles what would be an [`Event::SendFrom`]. Each message of a host's actors takes this path,
     /// which saves the allocation of that event.
     pub(in crate::node) fn send_from(
@@ -176,15 +167,5 @@ impl Parts<'_> {
         if has_queue {
             self.release(cx, node);
         }
-    }
-
-    pub(in crate::node) fn on_casts_lost(
-        &mut self,
-        cx: &mut Context<'_>,
-        node: NodeId,
-        count: u64,
-    ) {
-        self.optional.get_or_create(cx).waiting.count_lost_casts(count);
-        cx.notify(Notification::MessagesDropped { node, count });
     }
 }

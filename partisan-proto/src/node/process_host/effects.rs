@@ -15,7 +15,9 @@ use crate::processes::host::{
     Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Output, Place, Sender,
 };
 use crate::processes::{Actor, Effect, Input};
-use crate::types::{CommandError, Duration, ExitReason, Instant, NodeId, ProcessName, Serial};
+use crate::types::{
+    CommandError, Duration, ExitReason, Instant, LossCause, LossLedger, NodeId, ProcessName, Serial,
+};
 use crate::wire::Frame;
 
 /// How long an effect that is blocked on a peer waits before it is retried. Most are retried
@@ -35,7 +37,7 @@ pub(super) enum Awaited {
 }
 
 /// The host's [`EffectDriver`] for one process.
-struct Port<'a> {
+pub(super) struct Port<'a> {
     host: &'a mut ProcessHost,
     node: &'a Node,
     now: Instant,
@@ -135,7 +137,7 @@ impl ProcessHost {
     /// its output no longer blocks it.
     // Not inlined, because most calls of `poll` find nothing to do.
     #[inline(never)]
-    fn dispatch(
+    pub(super) fn dispatch(
         &mut self,
         now: Instant,
         node: &Node,
@@ -152,6 +154,11 @@ impl ProcessHost {
                 self.deadlines.remove(&(at, process));
             }
             self.deadlines.extend(deadline.map(|at| (at, process)));
+        }
+        if entry.runner.output().is_buffering() {
+            self.mailboxes.buffering.insert(process);
+        } else if !was_idle {
+            self.mailboxes.buffering.remove(&process);
         }
         if !was_idle {
             self.schedule(process);
@@ -251,15 +258,17 @@ impl EffectDriver for Port<'_> {
         self.host.report(self.process, report);
     }
 
-    fn on_cast_lost(&mut self, _: NodeId, _: &CommandError) {
-        self.host.counters.casts_lost += 1;
+    fn losses(&self) -> &LossLedger {
+        &self.host.mailboxes.losses
     }
 
     fn end(&mut self, reason: ExitReason) {
         let runner = self.host.processes.get(&self.process).map(|entry| &entry.runner);
         if let Some(failure) = runner.and_then(|runner| runner.refusal_at_exit(&reason)) {
             while let Some(entry) = self.host.mailboxes.take(Key::Process(self.process)) {
-                if let Input::Request { reply_to, .. } = entry.into() {
+                let input = Input::from(entry);
+                self.losses().record_payloads(LossCause::Unhandled, input.as_message());
+                if let Input::Request { reply_to, .. } = input {
                     self.act(ProcessAct::Reply { reply_to, result: Err(failure.clone()) });
                 }
             }

@@ -98,7 +98,8 @@ impl ProcessHost {
         let id = self.id(process);
         let name = options.name.as_ref();
         let limit = limit.unwrap_or(self.options.mailbox);
-        if let Err(refused) = self.mailboxes.add_process(id, limit, name, supervisor)
+        let is_of_library = caught(|| actor.is_of_library()).unwrap_or(false);
+        if let Err(refused) = self.mailboxes.add_process(id, limit, name, supervisor, is_of_library)
             && let Some(name) = name
         {
             caught(|| drop(actor));
@@ -109,6 +110,7 @@ impl ProcessHost {
         runner.set_time_of_day(self.time_of_day.clone());
         runner.set_rtt_estimator(self.rtt.clone());
         runner.set_names(self.node_names.clone());
+        runner.share_losses(&self.mailboxes.losses);
         runner.share_status(&self.status);
         runner.promise_wakeups();
 
@@ -177,7 +179,7 @@ impl ProcessHost {
     /// Removes a process that has exited, and notifies the driver.
     pub(super) fn remove(&mut self, process: Serial, reason: ExitReason) {
         let Some(entry) = self.forget(process) else { return };
-        if let Some(report) = entry.runner.output().lost() {
+        if let Some(report) = entry.runner.output().on_exit(&self.mailboxes.losses) {
             self.report(process, Box::new(report));
         }
         self.events.push_back(HostEvent::Ended { process: self.id(process), reason });

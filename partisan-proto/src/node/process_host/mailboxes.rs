@@ -5,6 +5,8 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::iter::from_fn;
 
+use bytes::Bytes;
+
 use super::mailbox_map::{Key, MailboxMap};
 use super::shrinking::Oversized;
 use super::{Head, HostEvent, HostOptions, ProcessHost};
@@ -17,7 +19,9 @@ use crate::processes::mailbox::{
 use crate::processes::{Actor, Input, Offer};
 use crate::types::ordered::OrderedSet;
 use crate::types::usage::Usage;
-use crate::types::{HandlerId, Instant, ProcessId, ProcessName, ReplyTo, Serial};
+use crate::types::{
+    HandlerId, Instant, LossCause, LossLedger, ProcessId, ProcessName, ReplyTo, Serial,
+};
 use crate::wire::Destination;
 
 /// A mailbox keeps the capacity for this many entries.
@@ -29,11 +33,14 @@ pub(super) struct Mailboxes {
     pub(super) all: MailboxMap,
     last_named: u64,
     pub(super) flow: FlowControl,
+    pub(super) losses: LossLedger,
     pub(super) oversized: Oversized,
     /// The blocked effects that are ready for a retry.
     pub(super) woken: VecDeque<Head>,
     /// The processes whose turn at the mailbox of another process has begun, each with that one.
     pub(super) woken_offerers: VecDeque<(Serial, Serial)>,
+    /// The processes that buffer output for a slow receiver.
+    pub(super) buffering: OrderedSet<Serial>,
     /// Until this time, senders wait for a full inbox that the application has not opened yet.
     pub(super) grace_until: Option<Instant>,
     /// The open requests that no process has dequeued. `None` until a shutdown needs them.
@@ -124,6 +131,7 @@ impl ProcessHost {
     pub fn close(&mut self, destination: &Destination) {
         if let Some(key) = self.mailboxes.find_open(destination) {
             destination.as_name().and_then(|name| self.mailboxes.directory.close(name));
+            self.mailboxes.record_unhandled(key);
             self.mailboxes.remove(key);
         }
     }
@@ -180,7 +188,11 @@ impl ProcessHost {
             // A returned inbox message is not counted, because the driver always has a receiver for
             // it.
             if !(is_returned && *destination == Destination::Inbox) {
-                self.counters.undeliverable += 1;
+                self.mailboxes.losses.record_message(
+                    LossCause::NoReceiver,
+                    destination,
+                    &delivery.payload,
+                );
             }
             return is_returned.then_some(delivery);
         };
@@ -210,7 +222,10 @@ impl ProcessHost {
         let Some(key) = self.mailboxes.find(&delivery.destination) else { return };
         match self.put_if_room(key, Entry::Message(delivery)) {
             true => self.counters.delivered += 1,
-            false => self.report_missed(key, handler, 1),
+            false => {
+                self.mailboxes.losses.record(LossCause::FullProcess, 1);
+                self.report_missed(key, handler, 1);
+            }
         }
     }
 
@@ -256,10 +271,9 @@ impl ProcessHost {
     #[inline]
     fn on_added(&mut self, key: Key, added: Added) {
         match added {
-            Added::Dropped => self.counters.unopened += 1,
             Added::First | Added::LaterSignal => self.on_entry(key, added == Added::First),
             // A message behind other entries cannot make the receiver runnable.
-            Added::LaterMessage => {}
+            Added::LaterMessage | Added::Dropped => {}
         }
     }
 
@@ -306,10 +320,12 @@ impl Mailboxes {
             directory: Directory::new(node.own_process().birth),
             all,
             last_named: 0,
-            flow: FlowControl::new(options.overflow_bytes),
+            flow: FlowControl::new(options.overflow_bytes).with_losses(node.loss_ledger()),
+            losses: node.loss_ledger().clone(),
             oversized: Oversized::default(),
             woken: VecDeque::new(),
             woken_offerers: VecDeque::new(),
+            buffering: OrderedSet::new(),
             grace_until: has_inbox.then(|| now + INBOX_GRACE),
             queued: None,
         }
@@ -321,17 +337,27 @@ impl Mailboxes {
         limit: Load,
         name: Option<&ProcessName>,
         supervisor: Option<Serial>,
+        is_of_library: bool,
     ) -> Result<(), NameRefused> {
         let key = Key::Process(process.serial);
-        self.directory.add(process.serial, key, name, supervisor)?;
+        self.directory.add(process.serial, key, name, supervisor, is_of_library)?;
         let mailbox = Mailbox::new(Destination::of(&process.into()), Admission::new(limit));
         self.all.get_or_insert(key, mailbox);
         Ok(())
     }
 
     pub(super) fn remove_process(&mut self, process: Serial) {
+        if !self.directory.is_of_library(process) {
+            self.record_unhandled(Key::Process(process));
+        }
+        self.buffering.remove(&process);
         self.directory.remove(process);
         self.remove(Key::Process(process));
+    }
+
+    fn record_unhandled(&self, key: Key) {
+        let entries = self.all.get(key).into_iter().flat_map(|mailbox| &mailbox.entries);
+        self.losses.record_payloads(LossCause::Unhandled, entries.filter_map(Entry::as_message));
     }
 
     fn remove(&mut self, key: Key) {
@@ -437,7 +463,10 @@ impl Mailboxes {
         let Offer { to, from, channel, payload, wake, ends_turn } = offer;
         let key = Key::Process(to);
         // If the receiver has exited, drop the message, because the sender has nothing to wait for.
-        let Some(mailbox) = self.all.get_mut(key) else { return true };
+        let Some(mailbox) = self.all.get_mut(key) else {
+            self.losses.record_payloads(LossCause::NoReceiver, (!ends_turn).then_some(&payload));
+            return true;
+        };
         if let Some(offerer) = wake.filter(|_| ends_turn) {
             mailbox.offerers.remove(offerer);
             self.woken_offerers.extend(mailbox.next_offerer(key, &self.directory));
@@ -601,6 +630,13 @@ impl Mailbox {
 }
 
 impl Entry {
+    const fn as_message(&self) -> Option<&Bytes> {
+        match self {
+            Self::Message(delivery) => Some(&delivery.payload),
+            Self::Other(input) => input.as_message(),
+        }
+    }
+
     const fn as_signal(&self) -> Option<&Signal> {
         match self {
             Self::Message(_) => None,
@@ -658,6 +694,10 @@ impl Receivers for LiveReceivers<'_> {
     fn admits_detached(&self, destination: &Destination) -> bool {
         let mailbox = self.mailboxes.find(destination).and_then(|key| self.mailboxes.get(key));
         mailbox.is_none_or(|mailbox| mailbox.admission.admits_detached())
+    }
+
+    fn defer_exit(&self, process: Serial) -> bool {
+        self.mailboxes.buffering.contains(&process)
     }
 
     fn is_queued(&self, request: &ReplyTo) -> bool {

@@ -63,7 +63,7 @@ use self::mailboxes::Mailboxes;
 use self::startup::Startup;
 use super::Node;
 use super::built_in::RemoteSpawn;
-use crate::interface::{Action, Command, Event, HeldSenders, Notification, Outbox};
+use crate::interface::{Action, Command, Event, HeldSenders, Notification, Outbox, Signal};
 use crate::node::stop::Stop;
 use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::host::HostStatus;
@@ -76,7 +76,9 @@ use crate::types::log::NodeNames;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::rtt::RttEstimator;
 use crate::types::usage::TimedUsage;
-use crate::types::{CommandError, ExitReason, Instant, NodeId, ProcessId, Serial, Ticket};
+use crate::types::{
+    CommandError, ExitReason, Instant, LossCause, NodeId, ProcessId, Serial, Ticket,
+};
 use crate::wire::Destination;
 
 /// The ticket of the host's own commands. The driver must not use it.
@@ -232,8 +234,8 @@ pub enum HostEvent {
 pub struct HostCounters {
     /// Messages that reached the mailbox of a process.
     pub delivered: u64,
-    /// Messages for a process that has ended or belongs to another incarnation, or for a name
-    /// without a mailbox.
+    /// Messages without a receiver, or whose receiver has exited before it took them:
+    /// [`LossCause::NoReceiver`] and [`LossCause::Unhandled`].
     pub undeliverable: u64,
     /// Messages, broadcasts and requests that found the mailbox of a process full. The message is
     /// accepted, the broadcast is lost, and the request fails.
@@ -244,9 +246,8 @@ pub struct HostCounters {
     pub warnings: u64,
     /// Errors that processes reported.
     pub errors: u64,
-    /// Messages from processes that were dropped because the target node was
-    /// unreachable. Those that first wait for a session on demand count in
-    /// `OnDemandCounters::dropped` instead.
+    /// Messages of processes that could not be sent: [`LossCause::Unreachable`], [`LossCause::Unsendable`] and
+    /// [`LossCause::SenderOverflow`].
     pub casts_lost: u64,
 }
 
@@ -316,7 +317,6 @@ impl ProcessHost {
             event => node.handle_with(now, event, &self.mailboxes.receivers(&self.options), out),
         }
         self.notify_ended_requests(node);
-        self.counters.casts_lost += node.take_lost_casts();
         if let Some(name) = name {
             self.mailboxes.update_name(node, &name);
         }
@@ -354,6 +354,9 @@ impl ProcessHost {
             }
 
             Action::Serve(request) => return self.serve(node, request).map(Action::Serve),
+            Action::Signal { process, signal: Signal::FlushAndExit(reason) } => {
+                self.dispatch(self.now, node, process, |it| it.flush_and_exit(reason));
+            }
             Action::Signal { process, signal } if self.processes.contains_key(&process) => {
                 // The signal may end an alias of the process, whose name must then be refreshed.
                 if let Some(alias) = self.mailboxes.directory.ended_by(process, &signal) {
@@ -536,8 +539,14 @@ impl ProcessHost {
 
     /// The host's cumulative counters.
     #[must_use]
-    pub const fn counters(&self) -> HostCounters {
-        self.counters
+    pub fn counters(&self) -> HostCounters {
+        let losses = self.mailboxes.losses.counts();
+        HostCounters {
+            undeliverable: losses.undeliverable(),
+            unopened: losses.of(LossCause::UnopenedInbox),
+            casts_lost: losses.casts_lost(),
+            ..self.counters
+        }
     }
 
     /// Runs one step of an actor, and queues its effects.

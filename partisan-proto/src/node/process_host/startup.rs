@@ -32,7 +32,7 @@ impl ProcessHost {
         }
     }
 
-    pub(super) fn on_registered(&mut self, event: Event) {
+    pub(crate) fn on_registered(&mut self, event: Event) {
         if let Some(startup) = &mut self.startup {
             startup.registered.push(event);
             self.queue_event(Event::Wake);

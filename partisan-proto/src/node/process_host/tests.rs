@@ -14,7 +14,8 @@ use crate::processes::host::{NameRefused, OUTPUT_PAUSE, Service};
 use crate::processes::mailbox::INBOX_GRACE;
 use crate::processes::testing::name;
 use crate::types::{
-    CallError, ChannelId, Duration, Failure, Incarnation, NodeSpec, Target, read_whole, write_whole,
+    CallError, ChannelId, Duration, Failure, Incarnation, LossCause, NodeSpec, Target, read_whole,
+    write_whole,
 };
 use crate::{Config, NodeOptions};
 
@@ -197,6 +198,28 @@ fn a_sender_that_has_exited_does_not_block_other_senders() {
         1,
         "the loss is reported"
     );
+}
+
+#[test]
+fn only_a_process_that_was_asked_to_stop_sends_its_buffered_output_before_its_exit() {
+    use ExitReason::{Kill, Shutdown};
+    let rows = [(&[Shutdown][..], false, 5), (&[Shutdown, Kill], true, 5), (&[Kill], false, LIMIT)];
+    for (signals, traps_exits, expected) in rows {
+        let mut harness = Harness::new();
+        let [receiver, child, parent] = [(); 3].map(|()| harness.attach(plain()));
+        harness.act(child, |cx| {
+            cx.trap_exit(traps_exits);
+            (0..5).for_each(|_| cx.send(&receiver.into(), "x".into()));
+        });
+
+        for reason in signals {
+            assert_eq!(harness.ended, []);
+            harness.act(parent, |cx| cx.exit(child, reason.clone()));
+        }
+        assert!(matches!(harness.ended[..], [(process, _)] if process == child), "{signals:?}");
+        assert_eq!(harness.messages(receiver).len(), expected, "{signals:?}");
+        assert_eq!(harness.node.losses().of(LossCause::SenderKilled), 5 - expected as u64);
+    }
 }
 
 #[test]

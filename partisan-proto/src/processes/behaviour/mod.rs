@@ -61,6 +61,7 @@ pub mod supervisor;
 mod system;
 #[cfg(test)]
 mod testing;
+mod unexpected;
 
 #[cfg(any(test, feature = "std"))]
 pub use async_server::{AsyncContext, AsyncEngine, AsyncServer, AsyncServerProcess};

@@ -28,6 +28,7 @@ use serde::Serialize;
 use super::engine::{Beginning, CallOf, CastOf, Engine, Flow, Info};
 use super::envelope::{self, RequestKind};
 use super::incompatible;
+use super::protocol::Protocol;
 use super::report::{Report, cut, shown};
 use super::supervisor::Lifeline;
 use super::system::{Started, StateBytes, Statistics, Status, SystemRequest, TraceEvent};
@@ -38,7 +39,9 @@ use crate::processes::mailbox::Revoked;
 use crate::processes::overview::Overview;
 use crate::processes::process::stopping::{Workload, is_immediate_stop, is_queued_stop};
 use crate::processes::{Actor, ActorContext, Input};
-use crate::types::{ExitReason, Failure, Instant, ProcessId, ReplyTo, Serial, Target};
+use crate::types::{
+    ExitReason, Failure, Instant, LossCause, LossLedger, ProcessId, ReplyTo, Serial, Target,
+};
 
 /// How many messages and requests a behavior buffers in addition to its mailbox, unless
 /// [`Behaviour::max_held`] sets another limit.
@@ -67,6 +70,8 @@ pub struct Behaviour<E> {
     /// How many of those inputs are requests.
     held_requests: u32,
     held_bytes: usize,
+    /// Set once a message has been held.
+    losses: Option<LossLedger>,
     revoked: Revoked,
     max_held: usize,
     is_max_held_explicit: bool,
@@ -123,6 +128,7 @@ impl<E: Engine> Behaviour<E> {
             held: VecDeque::new(),
             held_requests: 0,
             held_bytes: 0,
+            losses: None,
             revoked: Revoked::NONE,
             max_held: DEFAULT_HELD,
             is_max_held_explicit: false,
@@ -664,6 +670,10 @@ impl<E: Engine> Actor for Behaviour<E> {
         E::STOPS_ITS_CHILDREN
     }
 
+    fn is_of_library(&self) -> bool {
+        E::Protocol::__is_of_library() && !E::STOPS_ITS_CHILDREN
+    }
+
     fn label(&self) -> Cow<'static, str> {
         type_name::<E::Protocol>().into()
     }
@@ -708,6 +718,18 @@ impl<E: Engine> Actor for Behaviour<E> {
                 cx.end(reason);
             }
         }
+    }
+}
+
+impl<E> Drop for Behaviour<E> {
+    fn drop(&mut self) {
+        record_unhandled(self.losses.as_ref(), &self.held);
+    }
+}
+
+fn record_unhandled(losses: Option<&LossLedger>, held: &VecDeque<Input>) {
+    if let Some(losses) = losses {
+        losses.record_payloads(LossCause::Unhandled, held.iter().filter_map(Input::as_message));
     }
 }
 

@@ -210,6 +210,9 @@ impl Outgoing {
             CallMessage::Request(to, payload) => {
                 let header = RequestHeader { birth, request, to: to.clone() };
                 let mut header = header.with_timeout(self.wait.left(now()));
+                if self.wait.has_key {
+                    header.mark_key();
+                }
                 // The trace context is at the end of the payload. Remove it if the header cannot flag it.
                 let mut payload = Cow::Borrowed(payload);
                 if self.wait.is_traced && !header.mark_trace() {

@@ -118,6 +118,7 @@ pub(crate) mod functions;
 mod go_away;
 mod missed;
 mod open;
+pub(crate) mod ordering;
 pub(crate) mod oversize;
 mod pacer;
 mod parked;
@@ -133,6 +134,7 @@ mod tests;
 pub(crate) mod trace;
 mod wait;
 
+use self::ordering::JobKey;
 use alloc::vec::Vec;
 use core::ops::DerefMut;
 
@@ -198,8 +200,24 @@ pub trait CallDriver {
     /// Gives a caller the outcome of its call.
     fn complete(&mut self, caller: Self::Caller, call: ReplyTo, outcome: Result<Bytes, CallError>);
 
-    /// Called when a peer has refused a cast whose caller already has its timeout.
-    fn on_late_refusal(&mut self, _peer: NodeId) {}
+    /// Like [`CallDriver::serve`], for a function that must begin after the earlier ones with this key. A driver that
+    /// runs functions one at a time needs nothing more.
+    fn serve_in_order(&mut self, request: Request, _key: JobKey) -> Result<(), Failure> {
+        self.serve(request)
+    }
+
+    /// The channel of a connection, for [`CallDriver::serve_in_order`].
+    fn channel_of(&self, _connection: ConnectionId) -> ChannelId {
+        ChannelId::DEFAULT
+    }
+
+    /// See [`Routes::reads_ordering_keys`](crate::interface::Routes::reads_ordering_keys).
+    fn reads_ordering_keys(&self, _peer: NodeId) -> bool {
+        false
+    }
+
+    /// Called when a cast fails whose caller already has its timeout.
+    fn on_late_cast_failure(&mut self, _peer: NodeId, _failure: Failure) {}
 
     /// Whether this caller's calls are abandoned when its process exits. If not, the driver must
     /// abandon them itself.

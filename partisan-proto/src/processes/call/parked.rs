@@ -138,6 +138,7 @@ impl<D: CallDriver> Calls<D> {
                     let is_counted = outgoing.wait.can_spread || lane.key.is_some();
                     let spread = is_counted.then(|| self.spread(address, route, lane));
                     let route = spread.flatten().unwrap_or(route);
+                    self.add_key(peer, lane, &mut outgoing);
                     self.send(route, outgoing);
                     self.on_request_sent(route, address);
                 }

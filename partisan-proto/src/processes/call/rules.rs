@@ -8,6 +8,7 @@ use super::backlog::{CallMessage, Next, Outgoing};
 use super::chunks::is_of_stream;
 use super::followers::Purpose;
 use super::open::OpenCall;
+use super::ordering::{JobKey, key_for};
 use super::pacer::{PROBE_OWNER, PROBE_TARGET, Pacer};
 use super::parked::Path;
 use super::selection::{Closed, Peers};
@@ -63,11 +64,13 @@ impl<D: CallDriver> Calls<D> {
                 Wait::new(Some(now), Limit::Timeout(at.since(now)))
             }
         };
-        self.make_local((request, servant, payload), (deadline, wait), caller);
+        let key = None;
+        self.make_local((request, servant, payload), (deadline, wait), key, caller);
     }
 
     /// Handles a request from a peer. A request with the ID of an open one is ignored.
     pub fn on_request(&mut self, route: CallRoute, mut header: RequestHeader, mut payload: Bytes) {
+        let key = header.ordering_key(&payload);
         let trace = header.take_trace(&mut payload);
         let limit = header.take_timeout().map_or(Limit::Unknown, Limit::from);
         let RequestHeader { birth, request, to } = header;
@@ -99,7 +102,12 @@ impl<D: CallDriver> Calls<D> {
         match (begun, servant) {
             (Ok(()), Some(servant)) => {
                 self.store_trace(reply_to, trace);
-                self.serve(Request { reply_to, servant, payload });
+                let key = key.map(|key| JobKey {
+                    caller: route.peer,
+                    channel: self.0.channel_of(route.connection),
+                    key,
+                });
+                self.serve(Request { reply_to, servant, payload }, key);
             }
             (Err(Refused::Failed(_, CallError::Failed(failure))), _) => {
                 let message = CallMessage::Reply(Err(failure));
@@ -378,6 +386,7 @@ impl<D: CallDriver> Calls<D> {
         let address = self.address(request);
         let node = server.node();
         let to = server.address();
+        let key = key_for(&to, lane);
 
         if node == address.node {
             let wait = Wait::new(Some(now), if is_built_in(&to) { Limit::Exempt } else { limit });
@@ -388,7 +397,8 @@ impl<D: CallDriver> Calls<D> {
                     self.0.complete(caller, address, Ok(reply));
                 }
                 Some(servant) => {
-                    self.make_local((request, servant, payload), (deadline, wait), caller)
+                    let key = key.map(|key| JobKey { caller: node, channel: lane.channel, key });
+                    self.make_local((request, servant, payload), (deadline, wait), key, caller);
                 }
                 None => self.reject(address, caller, CallError::Failed(Failure::NoProcess)),
             };
@@ -420,8 +430,11 @@ impl<D: CallDriver> Calls<D> {
             return self.park(node, Path::Lane(lane), outgoing);
         }
         if (can_spread || lane.key.is_some())
-            && let Some(route) = self.spread(address, route, lane)
+            && let Some(route) = self.spread(address, route, lane).or(key.and(Some(route)))
         {
+            if key.is_some() {
+                self.add_key(node, lane, &mut outgoing);
+            }
             self.send(route, outgoing);
             return self.on_request_sent(route, address);
         }
@@ -443,6 +456,7 @@ impl<D: CallDriver> Calls<D> {
         &mut self,
         (request, servant, payload): (RequestId, Servant, Bytes),
         (deadline, mut wait): (Option<Deadline>, Wait),
+        key: Option<JobKey>,
         caller: D::Caller,
     ) {
         wait.may_be_system = may_be_system(&payload);
@@ -455,7 +469,7 @@ impl<D: CallDriver> Calls<D> {
         let is_for_library = false;
         if self.begin(reply_to, call, fault, is_for_library).is_some() {
             self.store_trace(reply_to, self.0.trace());
-            self.serve(Request { reply_to, servant, payload });
+            self.serve(Request { reply_to, servant, payload }, key);
         }
     }
 
@@ -568,9 +582,13 @@ impl<D: CallDriver> Calls<D> {
     }
 
     #[inline]
-    fn serve(&mut self, request: Request) {
+    fn serve(&mut self, request: Request, key: Option<JobKey>) {
         let reply_to = request.reply_to;
-        if let Err(failure) = self.0.serve(request) {
+        let served = match key {
+            Some(key) => self.0.serve_in_order(request, key),
+            None => self.0.serve(request),
+        };
+        if let Err(failure) = served {
             self.reply(reply_to, Err(failure));
         }
     }
@@ -587,8 +605,9 @@ impl<D: CallDriver> Calls<D> {
         let mut table = self.0.table();
         let Some(call) = table.end_by_reply(&mut address) else {
             drop(table);
-            if address.request.is_cast() && is_overload(&result) {
-                self.0.on_late_refusal(reply_route.map_or(address.node, |route| route.peer));
+            if let (true, Err(failure)) = (address.request.is_cast(), result) {
+                let peer = reply_route.map_or(address.node, |route| route.peer);
+                self.0.on_late_cast_failure(peer, failure);
             }
             return;
         };

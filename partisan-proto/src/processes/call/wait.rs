@@ -22,6 +22,8 @@ pub(crate) struct Wait {
     pub(super) is_of_library: bool,
     /// Whether the payload that this node sends ends in a trace context.
     pub(super) is_traced: bool,
+    /// Whether an ordering key follows that.
+    pub(super) has_key: bool,
     /// Whether a shutdown must not report the call as unbegun: it belongs to a stream or to a library
     /// service, which have their own recovery, or a wrapper has seen it.
     pub(super) keeps_error: bool,
@@ -69,6 +71,7 @@ impl Wait {
             may_be_system,
             is_of_library,
             is_traced,
+            has_key: false,
             keeps_error: false,
             can_spread: false,
             chunk_sender: None,

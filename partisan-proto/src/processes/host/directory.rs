@@ -46,14 +46,15 @@ pub struct Directory<M> {
 struct Listed<M> {
     mailbox: M,
     supervisor: Option<Serial>,
+    is_of_library: bool,
 }
 
 /// Why a name cannot be registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NameRefused {
-    /// The name begins with [`ProcessName::RESERVED`].
-    #[error("names that begin with `partisan.` are reserved; choose another one")]
+    /// The name begins with [`ProcessName::RESERVED`], or is that of one of the library's servers.
+    #[error("the name is reserved for the library; choose one that does not begin with `partisan`")]
     Reserved,
     /// This process has the name.
     #[error("process {} has this name; choose another one", .0.0)]
@@ -88,7 +89,8 @@ impl<M: Clone> Directory<M> {
         }
     }
 
-    /// Adds a process, with its first name and the supervisor that stops it at shutdown.
+    /// Adds a process, with its first name and the supervisor that stops it at shutdown. Only a process
+    /// that [is of the library](crate::processes::Actor::is_of_library) can have one of the library's names.
     ///
     /// # Errors
     /// If the name is not free. The process is not added then.
@@ -98,12 +100,19 @@ impl<M: Clone> Directory<M> {
         mailbox: M,
         name: Option<&ProcessName>,
         supervisor: Option<Serial>,
+        is_of_library: bool,
     ) -> Result<(), NameRefused> {
-        name.map_or(Ok(()), |name| self.check(name.as_str()))?;
-        self.processes.insert(process, Listed { mailbox, supervisor });
+        name.map_or(Ok(()), |name| self.check(name.as_str(), is_of_library))?;
+        self.processes.insert(process, Listed { mailbox, supervisor, is_of_library });
         self.serials.insert(process);
         name.inspect(|name| self.update(name, Some(process)));
         Ok(())
+    }
+
+    /// Whether a process was added as one of the library.
+    #[must_use]
+    pub fn is_of_library(&self, process: Serial) -> bool {
+        self.processes.get(&process).is_some_and(|listed| listed.is_of_library)
     }
 
     /// Removes a process with its names and aliases, and returns its mailbox.
@@ -126,7 +135,7 @@ impl<M: Clone> Directory<M> {
     /// # Errors
     /// If the name is not free.
     pub fn claim(&mut self, name: &ProcessName, process: Serial) -> Result<(), NameRefused> {
-        self.check(name.as_str())?;
+        self.check(name.as_str(), self.is_of_library(process))?;
         self.update(name, Some(process));
         Ok(())
     }
@@ -179,7 +188,8 @@ impl<M: Clone> Directory<M> {
     /// # Errors
     /// If the name is not free.
     pub fn open(&mut self, name: &str, mailbox: M) -> Result<(), NameRefused> {
-        self.check(name)?;
+        let is_of_library = false;
+        self.check(name, is_of_library)?;
         self.names.insert(name.into(), (None, mailbox));
         Ok(())
     }
@@ -280,9 +290,11 @@ impl<M: Clone> Directory<M> {
         }
     }
 
-    fn check(&self, name: &str) -> Result<(), NameRefused> {
+    fn check(&self, name: &str, is_of_library: bool) -> Result<(), NameRefused> {
         match self.names.get(name) {
-            _ if is_reserved(name) => Err(NameRefused::Reserved),
+            _ if is_reserved(name) || (is_service(name) && !is_of_library) => {
+                Err(NameRefused::Reserved)
+            }
             Some((Some(holder), _)) => Err(NameRefused::OfProcess(*holder)),
             Some((None, _)) => Err(NameRefused::InUse),
             None => Ok(()),

@@ -7,11 +7,16 @@
 
 use alloc::boxed::Box;
 
+use super::queue::is_message;
 use super::{Due, Output, Place, caught};
 use crate::interface::{Broadcast, ProcessAct, Send, Signal, SpawnOptions};
+use crate::processes::process::NodeRequest;
 use crate::processes::report::Report;
 use crate::processes::{Actor, Effect};
-use crate::types::{CommandError, ExitReason, Instant, NodeId, ProcessName, Serial};
+use crate::types::{
+    CommandError, ExitReason, Instant, LossCause, LossLedger, NodeId, ProcessName, Serial,
+};
+use crate::wire::TargetAt;
 
 /// Performs the effects of one process through its driver. For drivers.
 ///
@@ -59,16 +64,20 @@ pub trait EffectDriver {
     fn signal(&mut self, signal: Signal);
     /// Logs and counts a report.
     fn report(&mut self, report: Box<Report>);
-    /// Counts a message that was dropped because its node cannot be reached. Its sender gets no
-    /// error.
-    fn on_cast_lost(&mut self, to: NodeId, error: &CommandError);
+    /// The ledger of the node.
+    fn losses(&self) -> &LossLedger;
+    /// Logs a message that was dropped because its node cannot be reached.
+    fn on_unreachable(&mut self, to: NodeId, error: &CommandError) {
+        _ = (to, error);
+    }
     /// Terminates the process.
     fn end(&mut self, reason: ExitReason);
     /// Starts to wait for capacity for a queued effect. The driver then calls
     /// [`Dispatcher::on_room`], or [`Dispatcher::on_waited`] if the effect must keep its position
     /// among other senders.
     fn wait(&mut self, place: Place, obstacle: Obstacle);
-    /// Tells the driver to call [`Dispatcher::retry`] again.
+    /// Tells the driver to call [`Dispatcher::retry`] again. That also follows the first effect that is queued, before
+    /// any other is performed.
     fn on_retry_due(&mut self) {}
 }
 
@@ -235,6 +244,15 @@ impl<D: EffectDriver> Dispatcher<D> {
         self.poll();
     }
 
+    /// Handles a [`Signal::FlushAndExit`]. The [flush](Dispatcher::flush) is then due.
+    pub fn flush_and_exit(&mut self, reason: ExitReason) {
+        let now = self.0.now();
+        if let Some(output) = self.0.output() {
+            output.end_after_flush(now, reason);
+        }
+        self.poll();
+    }
+
     /// Handles the node's reply to an attempt.
     pub fn on_reply(&mut self, Asked(tried): Asked, result: Result<(), CommandError>) {
         self.on_attempt(tried, result.into());
@@ -261,13 +279,14 @@ impl<D: EffectDriver> Dispatcher<D> {
     /// already sent it, with this result. The dispatcher performs any other effect.
     pub fn on_waited(&mut self, place: Place, result: Result<(), CommandError>) {
         self.on_held(place);
-        // Only the counting matters here. The result itself is handled below.
-        _ = result.as_ref().inspect_err(|error| self.count_if_lost(error));
         let now = self.0.now();
         let Some(output) = self.0.output() else { return };
         match (output.take(now, place), result) {
             (Some(Effect::Act(act)), _) => self.0.act(act),
-            (Some(_), Err(error)) => output.on_failed(error),
+            (Some(effect), Err(error)) => {
+                output.on_failed(error.clone());
+                self.on_dropped(&effect, &error);
+            }
             _ => {}
         }
         self.poll();
@@ -281,6 +300,7 @@ impl<D: EffectDriver> Dispatcher<D> {
                 Due::Head(place) => self.on_room(place),
                 Due::Signal(signal) => self.0.signal(signal),
                 Due::Report(report) => self.0.report(Box::new(report)),
+                Due::Lost(cause, count) => self.0.losses().record(cause, count),
                 Due::End(reason) => self.0.end(reason),
             }
         }
@@ -340,8 +360,8 @@ impl<D: EffectDriver> Dispatcher<D> {
             (Tried::First(Effect::Register(_)), Attempt::Refused(error)) => {
                 self.perform(Effect::name_refused(&error));
             }
-            (Tried::First(_), Attempt::Refused(error)) => {
-                self.count_if_lost(&error);
+            (Tried::First(effect), Attempt::Refused(error)) => {
+                self.on_dropped(&effect, &error);
                 let Some(output) = self.0.output() else { return };
                 output.on_refused(error);
                 self.poll();
@@ -367,21 +387,29 @@ impl<D: EffectDriver> Dispatcher<D> {
     #[cold]
     fn discard(&mut self, place: Place) {
         let now = self.0.now();
-        let node = place.queue.0;
-        for _ in 0..self.0.output().map_or(0, |output| output.discard(now, place)) {
-            self.0.on_cast_lost(node, &CommandError::QueueFull(node));
+        if let Some(output) = self.0.output() {
+            output.discard(now, place);
         }
         self.poll();
     }
 
+    /// Records a message that cannot be sent. Unless its node is unreachable, nothing else would fire the sender's monitors.
     #[cold]
-    fn count_if_lost(&mut self, error: &CommandError) {
-        if let CommandError::Unreachable { node, .. }
-        | CommandError::UnknownNode(node)
-        | CommandError::Disconnected(node)
-        | CommandError::NotYetConnected(node) = error
-        {
-            self.0.on_cast_lost(*node, error);
+    fn on_dropped(&mut self, effect: &Effect, error: &CommandError) {
+        let Some(me) = self.0.output().map(|it| it.local_node()).filter(|_| is_message(effect))
+        else {
+            return;
+        };
+        let cause = LossCause::of_send(error);
+        self.0.losses().record(cause, 1);
+
+        let Effect::Send(Send { to, destination, .. }) = effect else { return };
+        match (cause, TargetAt::of_destination(destination)) {
+            (LossCause::Unreachable, _) => self.0.on_unreachable(*to, error),
+            (LossCause::Unsendable, Some(address)) => {
+                self.0.act(NodeRequest::Unsendable(*to, address).into_act(me));
+            }
+            _ => {}
         }
     }
 

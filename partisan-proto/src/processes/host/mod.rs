@@ -23,6 +23,8 @@
 //!   crash except `Normal`, `Shutdown` and `ShutdownWith`. Its remaining messages then pass
 //!   backpressure ([`Sender::Detached`]), up to 32 MiB for each receiver. So the actor is restarted promptly, and
 //!   its messages stay ahead of its `Down` signals. On a slow link, they delay the other traffic of their lane.
+//! - The exit signal `shutdown`, with which a supervisor stops a child, sends the output in the same way, at once. So does
+//!   a `kill` after it. A link, a lost lease and any other `kill` drop the output.
 //! - The node logs a warning with the amount of output that is lost beyond the bounds of that, or in
 //!   a kill.
 //! - A `Resume` request overtakes the queued messages, which may be waiting for it.
@@ -46,8 +48,7 @@
 //!
 //! # Messages that are dropped
 //!
-//! A message that is too long, or names an unknown channel or handler, is dropped with a warning.
-//! One for an unreachable node is dropped and counted in `casts_lost`.
+//! [`LossCause`](crate::messaging::LossCause) says when output is dropped, and who learns of it.
 
 mod deaths;
 pub(crate) mod directory;

@@ -8,13 +8,14 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
 use super::Sender;
-use super::queue::{EffectQueues, Load, Place, QueueId, Receiver};
+use super::queue::{EffectQueues, Load, Place, QueueId, Receiver, is_message};
 use super::retries::Retries;
 use crate::interface::{ProcessAct, ReachNews, Send, Signal};
 use crate::processes::report::Report;
 use crate::processes::{Effect, Input, envelope};
 use crate::types::{
-    CallError, CommandError, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial,
+    CallError, CommandError, Duration, ExitReason, Instant, LossCause, LossLedger, NodeId,
+    ProcessId, ProcessName, Serial,
 };
 
 /// An actor receives no messages or requests while this many of its effects are queued.
@@ -92,6 +93,8 @@ pub enum Due {
     Signal(Signal),
     /// Log and count this.
     Report(Report),
+    /// Record that this many messages were dropped.
+    Lost(LossCause, u64),
     /// Terminate the process.
     End(ExitReason),
 }
@@ -204,7 +207,7 @@ impl Output {
             Effect::Send(send) if queue == QueueId(self.local_node, Receiver::Process(self.me)) => {
                 let state = self.state.get_or_insert_default();
                 if state.is_at_limit {
-                    state.overflow();
+                    state.overflow(1);
                     return None;
                 }
                 state.self_sends.add(send.payload.len());
@@ -220,7 +223,7 @@ impl Output {
     fn enqueue(&mut self, now: Instant, queue: QueueId, effect: Effect) {
         let state = self.state.get_or_insert_default();
         if state.is_at_limit {
-            return state.overflow();
+            return state.overflow(is_message(&effect).into());
         }
         // A library server is not paused or terminated for its queued effects, so it drops new
         // ones instead. Its protocol repairs the loss.
@@ -238,6 +241,10 @@ impl Output {
         if let Effect::Act(ProcessAct::Call { number, .. }) = effect {
             let result = Err(CallError::NotSent(error.clone()));
             state.due.push_back(Due::Signal(Signal::Answer { number, result }));
+        } else if let Some(Due::Lost(LossCause::ServiceOverflow, count)) = state.due.front_mut() {
+            *count += 1;
+        } else {
+            state.due.push_front(Due::Lost(LossCause::ServiceOverflow, 1));
         }
         self.on_failed(error);
     }
@@ -246,15 +253,7 @@ impl Output {
     /// unreachable peer is not reported. Errors that no retry could fix are reported.
     #[cold]
     pub fn on_refused(&mut self, error: CommandError) {
-        let is_unfixable = matches!(
-            error,
-            CommandError::PayloadTooLarge { .. }
-                | CommandError::BroadcastTooLarge { .. }
-                | CommandError::KeyTooLong { .. }
-                | CommandError::UnknownChannel(_)
-                | CommandError::ReservedChannel
-                | CommandError::UnknownHandler(_)
-        );
+        let is_unfixable = LossCause::of_send(&error) == LossCause::Unsendable;
         // `on_failed` notifies a library server of an unreachable peer with a signal.
         if is_unfixable || (self.is_service && matches!(error, CommandError::Unreachable { .. })) {
             self.on_failed(error);
@@ -339,11 +338,25 @@ impl Output {
         self.state.as_mut()?.queues.remove(now, place)
     }
 
-    /// The report to log if the process is killed now. `None` if no output would be lost.
+    /// Whether effects are queued for a slow receiver.
     #[must_use]
-    pub fn lost(&self) -> Option<Report> {
-        let effects = self.state.as_ref()?.queues.total.count;
-        (effects > 0).then_some(Report::OutputLost { effects })
+    pub fn is_buffering(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.queues.total.count > 0)
+    }
+
+    /// Records the output that is lost, because the process has exited. Returns the report to log, if there is any.
+    #[must_use]
+    pub fn on_exit(&self, losses: &LossLedger) -> Option<Report> {
+        let queues = &self.state.as_ref()?.queues;
+        losses.record(LossCause::SenderKilled, queues.messages());
+        (queues.total.count > 0).then_some(Report::OutputLost { effects: queues.total.count })
+    }
+
+    /// Makes the actor exit after a flush that is due now. One that has exited by itself keeps its reason.
+    pub(super) fn end_after_flush(&mut self, now: Instant, reason: ExitReason) {
+        let state = self.state.get_or_insert_default();
+        state.end.get_or_insert(reason);
+        state.flush_at = (!state.is_flushing).then_some(now);
     }
 
     pub(super) const fn local_node(&self) -> NodeId {
@@ -365,19 +378,19 @@ impl Output {
     }
 
     /// Drops an effect that cannot be flushed, and reports that. The rest of its queue is dropped too,
-    /// because a reply would seem to confirm it. Returns how many of them were messages.
-    pub(super) fn discard(&mut self, now: Instant, place: Place) -> usize {
-        let Some(state) = &mut self.state else { return 0 };
+    /// because a reply would seem to confirm it.
+    pub(super) fn discard(&mut self, now: Instant, place: Place) {
+        let Some(state) = &mut self.state else { return };
         let mut effects = 0;
         let mut messages = 0;
         while let Some(head) = state.queues.head(place.queue)
             && let Some(effect) = state.queues.remove(now, head)
         {
             effects += 1;
-            messages += usize::from(matches!(effect, Effect::Send(_)));
+            messages += u64::from(is_message(&effect));
         }
+        state.due.push_back(Due::Lost(LossCause::SenderOverflow, messages));
         state.due.push_back(Due::Report(Report::OutputLost { effects }));
-        messages
     }
 
     /// Marks a queued effect for a retry. Returns `false` if it is already marked, or no longer
@@ -453,10 +466,12 @@ impl State {
         self.due.retain(|due| !matches!(due, Due::Signal(one) if one.number() == Some(number)));
     }
 
-    /// Terminates the actor immediately, and drops its queued effects.
-    fn overflow(&mut self) {
+    /// Terminates the actor immediately, and drops its queued effects and this many new messages.
+    fn overflow(&mut self, new_messages: u64) {
+        let messages = self.queues.messages() + new_messages;
         let effects = self.queues.total.count + self.self_sends.count;
         *self = Self { end: Some(ExitReason::SystemLimit), ..Self::default() };
+        self.due.push_back(Due::Lost(LossCause::SenderOverflow, messages));
         self.due.push_back(Due::Report(Report::OutputLimit { effects }));
     }
 }

@@ -4,6 +4,7 @@ use alloc::collections::VecDeque;
 
 use bytes::Bytes;
 
+use crate::interface::declaration::{is_library_handler, is_unreported_message};
 use crate::interface::{ProcessAct, Server};
 use crate::processes::Effect;
 use crate::types::ordered::OrderedMap;
@@ -174,6 +175,11 @@ impl EffectQueues {
         self.loads.contains_key(&queue).then_some(queue)
     }
 
+    /// How many of the effects are messages of the application.
+    pub(super) fn messages(&self) -> u64 {
+        self.effects.values().filter(|effect| is_message(effect)).count() as u64
+    }
+
     pub(super) fn load(&self, queue: QueueId) -> Load {
         self.loads.get(&queue).copied().unwrap_or_default()
     }
@@ -314,5 +320,15 @@ fn bytes_of(effect: &Effect) -> usize {
             thrown.as_bytes().len()
         }
         _ => 0,
+    }
+}
+
+/// Whether an effect is a broadcast, or a message of the application. A call that is dropped fails instead.
+pub(super) fn is_message(effect: &Effect) -> bool {
+    let may_relay = true;
+    match effect {
+        Effect::Send(send) => is_unreported_message(&send.destination, &send.payload, may_relay),
+        Effect::Broadcast(broadcast) => !is_library_handler(broadcast.handler),
+        _ => false,
     }
 }

@@ -23,7 +23,9 @@ use crate::processes::process::time_of_day::TimeOfDay;
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::log::NodeNames;
 use crate::types::rtt::RttEstimator;
-use crate::types::{ExitReason, Failure, Instant, ProcessId, ProcessName, Serial, TraceParent};
+use crate::types::{
+    ExitReason, Failure, Instant, LossLedger, ProcessId, ProcessName, Serial, TraceParent,
+};
 
 /// A run ends once it has offered this many copies to mailboxes.
 #[doc(hidden)]
@@ -44,6 +46,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     clock: TimeOfDay,
     rtt: Option<RttEstimator>,
     names: Option<NodeNames>,
+    losses: Option<LossLedger>,
     /// `None` unless the actor is a supervisor or splits its steps.
     status: Option<HostStatus>,
     exit_flag: Option<Arc<dyn ExitFlag>>,
@@ -117,6 +120,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             clock: TimeOfDay::default(),
             rtt: None,
             names: None,
+            losses: None,
             status: None,
             exit_flag: None,
             schedule: Schedule::default(),
@@ -167,6 +171,11 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// Lets library servers log nodes by name. Without it they log identifiers.
     pub fn set_names(&mut self, names: NodeNames) {
         self.names = Some(names);
+    }
+
+    /// Lets the actor record the messages that it drops.
+    pub fn share_losses(&mut self, losses: &LossLedger) {
+        self.losses = Some(losses.clone());
     }
 
     /// Tells a supervisor about its driver. Other actors do not need it.
@@ -450,6 +459,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         cx.clock = Some(&self.clock);
         cx.rtt = self.rtt.as_ref();
         cx.names = &self.names;
+        cx.losses = &self.losses;
         let result = code(&mut self.actor, &mut cx);
         self.callers.end_step();
         result
@@ -473,6 +483,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         cx.schedule = self.schedule.begin(cx.mark());
         cx.rtt = self.rtt.as_ref();
         cx.names = &self.names;
+        cx.losses = &self.losses;
         cx.status = &self.status;
         cx.exit_flag = &self.exit_flag;
         if let Some(mailboxes) = mailboxes {

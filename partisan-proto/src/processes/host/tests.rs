@@ -13,8 +13,8 @@ use crate::processes::leases::LEASE_SERVER;
 use crate::processes::testing::{name, process};
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS};
 use crate::types::{
-    CallError, ChannelId, Duration, ExitReason, Incarnation, Instant, NodeId, ProcessId, Serial,
-    Target,
+    CallError, ChannelId, Duration, ExitReason, Incarnation, Instant, LossCause, NodeId, ProcessId,
+    Serial, Target,
 };
 use crate::wire::Destination;
 
@@ -121,7 +121,7 @@ fn an_actor_exits_after_its_output_has_drained() {
 
     assert!(!is_admitted(&mut output, Effect::End(ExitReason::Normal)));
     assert!(!is_admitted(&mut output, send(process(3, 7), "after the end")));
-    assert_eq!(output.lost(), Some(Report::OutputLost { effects: 1 }));
+    assert_eq!(output.on_exit(&Default::default()), Some(Report::OutputLost { effects: 1 }));
 
     let (sent, rest) = drain(&mut output);
     assert_eq!(sent, ["a"]);
@@ -155,10 +155,13 @@ fn a_message_that_cannot_be_flushed_takes_only_its_own_queue_with_it() {
     block(&mut output, send(process(2, 8), "other"));
 
     let Some(Due::Head(place)) = output.poll(NOW) else { panic!() };
-    assert_eq!(output.discard(NOW, place), 1);
+    output.discard(NOW, place);
     let (sent, rest) = drain(&mut output);
     assert_eq!(sent, ["other"]);
-    assert!(matches!(rest[..], [Due::Report(Report::OutputLost { effects: 2 })]));
+    assert!(matches!(
+        rest[..],
+        [Due::Lost(LossCause::SenderOverflow, 1), Due::Report(Report::OutputLost { effects: 2 })]
+    ));
 }
 
 #[test]
@@ -226,10 +229,14 @@ fn an_actor_is_paused_and_then_terminated_at_its_output_limits() {
         output.on_step(None);
         assert!(block(&mut output, send(target, "too much")).is_none());
         let rest = drain(&mut output).1;
-        let [Due::Report(report), Due::End(ExitReason::SystemLimit)] = &rest[..] else {
+        let [Due::Lost(_, lost), Due::Report(report), Due::End(ExitReason::SystemLimit)] =
+            &rest[..]
+        else {
             panic!("{rest:?}");
         };
         assert_eq!(*report, Report::OutputLimit { effects: OUTPUT_MAX });
+        // What the actor has sent to itself is in its mailbox, and counts there.
+        assert_eq!(*lost, if is_itself { 1 } else { OUTPUT_MAX as u64 + 1 });
     }
 }
 
@@ -252,7 +259,11 @@ fn a_library_server_drops_output_for_a_stalled_peer_and_keeps_running() {
     assert_eq!(sent.len(), 16);
     let is_reported = matches!(
         rest[..],
-        [Due::Report(Report::OutputFailed { .. }), Due::Signal(Signal::Answer { number: 1, .. })]
+        [
+            Due::Lost(LossCause::ServiceOverflow, 984),
+            Due::Report(Report::OutputFailed { .. }),
+            Due::Signal(Signal::Answer { number: 1, .. })
+        ]
     );
     assert!(is_reported, "{rest:?}");
 }
@@ -336,14 +347,32 @@ fn an_actor_keeps_its_effects_across_panics_and_exits_after_too_many() {
 }
 
 #[test]
+fn only_the_library_can_take_the_names_of_its_servers() {
+    let mut directory = Directory::new(Incarnation(1));
+    let leases = name(LEASE_SERVER);
+    directory.add(Serial(1), 'a', None, None, false).unwrap();
+    assert_eq!(directory.claim(&leases, Serial(1)), Err(NameRefused::Reserved));
+    assert_eq!(directory.open(LEASE_SERVER, 'x'), Err(NameRefused::Reserved));
+    assert_eq!(
+        directory.add(Serial(2), 'x', Some(&leases), None, false),
+        Err(NameRefused::Reserved)
+    );
+
+    assert_eq!(directory.add(Serial(2), 'b', Some(&leases), None, true), Ok(()));
+}
+
+#[test]
 fn processes_and_mailboxes_share_one_namespace() {
     let mut directory = Directory::new(Incarnation(1));
     directory.open("mail", 'm').unwrap();
-    directory.add(Serial(1), 'a', Some(&name("a")), None).unwrap();
+    directory.add(Serial(1), 'a', Some(&name("a")), None, false).unwrap();
     assert_eq!(directory.open("a", 'x'), Err(NameRefused::OfProcess(Serial(1))));
     assert_eq!(directory.open("partisan.mail", 'x'), Err(NameRefused::Reserved));
     assert_eq!(directory.claim(&name("mail"), Serial(1)), Err(NameRefused::InUse));
-    assert_eq!(directory.add(Serial(2), 'x', Some(&name("mail")), None), Err(NameRefused::InUse));
+    assert_eq!(
+        directory.add(Serial(2), 'x', Some(&name("mail")), None, false),
+        Err(NameRefused::InUse)
+    );
     assert!(!directory.contains(Serial(2)));
 
     directory.update(&name("mail"), Some(Serial(1)));

@@ -4,7 +4,7 @@ use super::flow::Backpressure;
 use super::{Arrival, ENTRY_BYTES, Sender, SharedFlow};
 pub use crate::interface::load::Load;
 use crate::processes::envelope;
-use crate::types::{Duration, Instant};
+use crate::types::{Duration, Instant, LossCause};
 
 /// The stall timeout: how long a full mailbox blocks a connection before its receiver counts as
 /// paused.
@@ -191,6 +191,7 @@ impl Admission {
             State::Closed => return false,
             State::Abandoned if !self.has_room() => {
                 self.dropped += 1;
+                flow.with(|flow| flow.record_loss(LossCause::UnopenedInbox));
                 return false;
             }
             _ => self.load.add(bytes),

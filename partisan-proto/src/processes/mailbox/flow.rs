@@ -7,9 +7,9 @@ use core::mem;
 
 use super::Sender;
 use crate::interface::Event;
-use crate::types::NodeId;
 use crate::types::ordered::OrderedMap;
 use crate::types::planted::Bug;
+use crate::types::{LossCause, LossLedger, NodeId};
 use crate::wire::ReceiverId;
 
 /// The default budget of [`FlowControl`], in bytes.
@@ -29,6 +29,7 @@ pub struct FlowControl {
     /// one handler as one receiver, so it resumes only when all of them have capacity.
     pause_counts: OrderedMap<(NodeId, ReceiverId), usize>,
     requests: VecDeque<FlowRequest>,
+    losses: Option<LossLedger>,
 }
 
 /// A request to a peer to pause or resume sending to a receiver.
@@ -49,7 +50,18 @@ impl FlowControl {
             overflow: 0,
             pause_counts: OrderedMap::new(),
             requests: VecDeque::new(),
+            losses: None,
         }
+    }
+
+    /// Records what the mailboxes and subscriptions drop in the [ledger](crate::Node::loss_ledger) of their node.
+    #[must_use]
+    pub fn with_losses(self, losses: &LossLedger) -> Self {
+        Self { losses: Some(losses.clone()), ..self }
+    }
+
+    pub(super) fn record_loss(&self, cause: LossCause) {
+        self.losses.iter().for_each(|losses| losses.record(cause, 1));
     }
 
     /// How many bytes all mailboxes hold beyond their limits.

@@ -7,7 +7,7 @@ use core::mem;
 use super::{Admission, Load, Sender, SharedFlow};
 use crate::config::BroadcastConfig;
 use crate::interface::SubscriberState;
-use crate::types::Instant;
+use crate::types::{Instant, LossCause};
 use crate::wire::{BatchCursor, BroadcastMessage};
 
 /// The queue of one subscriber to the broadcasts of a handler.
@@ -115,6 +115,7 @@ impl Subscription {
         }
         while self.is_overflowing() && self.pop_shared(flow).is_some() {
             self.add_missed(1);
+            flow.with(|flow| flow.record_loss(LossCause::SlowSubscriber));
         }
         if self.admission.add(message.payload.len(), flow) {
             self.messages.push_back(message);

@@ -53,7 +53,7 @@ fn add(all: &mut Mailboxes, serial: u64, label: &str, bytes: usize, taken: usize
         ProcessId { node: NodeId::from_u64(1), birth: Incarnation(2), serial: Serial(serial) };
     let name = ProcessName::new(&format!("p{serial}")).unwrap();
     let mut directory = Directory::new(process.birth);
-    directory.add(process.serial, (), Some(&name), None).unwrap();
+    directory.add(process.serial, (), Some(&name), None, false).unwrap();
     let mut admission = Admission::new(Load { bytes: 1_000, ..Load::MAILBOX });
     admission.add(bytes, &mut FlowControl::new(OVERFLOW_BYTES));
     all.add(Receiver::Process(process, label), &admission, taken, &directory);

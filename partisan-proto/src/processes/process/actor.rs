@@ -29,8 +29,8 @@ use crate::processes::report::Report;
 use crate::types::log::{NodeNames, Scope};
 use crate::types::rtt::{Rtt, RttEstimator};
 use crate::types::{
-    ChannelId, Duration, ExitReason, Failure, HandlerId, Instant, MonitorId, NodeId, NodeName,
-    ProcessId, ProcessName, ReplyTo, Serial, Target,
+    ChannelId, Duration, ExitReason, Failure, HandlerId, Instant, LossCause, LossLedger, MonitorId,
+    NodeId, NodeName, ProcessId, ProcessName, ReplyTo, Serial, Target,
 };
 use crate::wire::{Destination, ProcessAt};
 
@@ -159,6 +159,12 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         false
     }
 
+    /// Whether the actor is a server of the library, or a helper of one. No other may have one of the library's names.
+    #[doc(hidden)]
+    fn is_of_library(&self) -> bool {
+        false
+    }
+
     /// Names the process for operators (`proc_lib:set_label/1`). The driver asks once, before the
     /// start. By default it is the name of the type.
     fn label(&self) -> Cow<'static, str> {
@@ -232,6 +238,13 @@ impl Input {
         matches!(self, Self::Signal(signal) if signal.number() == Some(number))
     }
 
+    pub(crate) const fn as_message(&self) -> Option<&Bytes> {
+        match self {
+            Self::Message { payload, .. } => Some(payload),
+            Self::Request { .. } | Self::Signal(_) => None,
+        }
+    }
+
     pub(crate) const fn as_signal(&self) -> Option<&Signal> {
         match self {
             Self::Signal(signal) => Some(signal),
@@ -284,6 +297,7 @@ pub struct ActorContext<'a> {
     pub(crate) rtt: Option<&'a RttEstimator>,
     pub(crate) names: &'a Option<NodeNames>,
     pub(crate) status: &'a Option<HostStatus>,
+    pub(crate) losses: &'a Option<LossLedger>,
     /// The inputs that the actor has buffered, and that still count toward the limit of its mailbox.
     pub(crate) buffered: Load,
     pub(crate) exit_flag: &'a Option<Arc<dyn ExitFlag>>,
@@ -342,6 +356,7 @@ impl<'a> ActorContext<'a> {
             rtt: None,
             names: &None,
             status: &None,
+            losses: &None,
             buffered: Load::default(),
             exit_flag: &None,
             is_congested: false,
@@ -385,6 +400,11 @@ impl<'a> ActorContext<'a> {
     /// How much time the node has for its keyed servers when it stops or leaves. Only supervisors are told.
     pub(crate) fn handover_limits(&self) -> HandoverLimits {
         self.status.as_ref().map_or(HandoverLimits::DEFAULT, HostStatus::handover_limits)
+    }
+
+    /// Records that the actor has dropped this many messages.
+    pub(crate) fn record_loss(&self, cause: LossCause, count: u64) {
+        self.losses.iter().for_each(|losses| losses.record(cause, count));
     }
 
     /// Returns the identifier of this process (`self/0`).
@@ -464,7 +484,7 @@ impl<'a> ActorContext<'a> {
         self.monitor_with(target, MonitorOptions { lane, ..MonitorOptions::default() }).number
     }
 
-    /// Like [`ActorContext::monitor`], for the library's own protocols. A broken lane does not fire it.
+    /// Like [`ActorContext::monitor`], for the library's own protocols. Neither a broken lane nor a dropped cast fires it.
     pub(crate) fn monitor_in_session(&mut self, target: impl Into<Target>) -> u64 {
         let options = MonitorOptions { tag: SESSION_TAG, ..MonitorOptions::default() };
         self.monitor_with(target, options).number

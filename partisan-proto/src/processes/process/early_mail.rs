@@ -4,9 +4,12 @@
 //! Each name has one FIFO queue for messages, requests, monitors and exit signals. An item that
 //! leaves its queue is *released*: the node then handles it as if it had just arrived. So if its name
 //! is still not registered, it gets the usual answer, and no failure needs a rule of its own.
+//!
+//! The broadcasts of a handler wait in the same way for its first subscriber, who is also told how many it has missed.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 use core::mem;
@@ -18,9 +21,12 @@ use crate::interface::declaration::is_service;
 use crate::interface::{Context, Delivery};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    ConnectionId, Instance, Instant, MonitorId, NodeId, ProcessName, RequestId, Serial, Ticket,
+    ConnectionId, HandlerId, Instance, Instant, LossCause, LossLedger, MonitorId, NodeId,
+    ProcessName, RequestId, Serial, Ticket,
 };
-use crate::wire::{Destination, ProcessMessage, RequestHeader, ServerAt, TargetAt};
+use crate::wire::{
+    BroadcastMessage, Destination, ProcessMessage, RequestHeader, ServerAt, TargetAt,
+};
 
 /// The bound on all queues together.
 const MAX_BYTES: usize = 64 << 20;
@@ -53,13 +59,18 @@ struct Queue {
     bytes: usize,
     /// Whether new items bypass the queue: it has lost one, or the driver has registered its name.
     is_closed: bool,
+    /// How many broadcasts its first subscriber has missed.
+    missed: u64,
 }
 
-/// A name. Functions have a namespace of their own, while processes and mailboxes share one.
+/// What an item waits for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Addressee {
-    name: Box<str>,
-    is_function: bool,
+pub(crate) enum Addressee {
+    /// A process or a mailbox, which share one namespace.
+    Receiver(Box<str>),
+    Function(Box<str>),
+    /// A subscriber to these broadcasts.
+    Handler(HandlerId),
 }
 
 /// Something that a peer has sent.
@@ -68,6 +79,9 @@ pub(crate) enum Early {
     Message(Delivery),
     Request(EarlyRequest),
     Signal(Instance, ProcessMessage),
+    Broadcast(Arc<BroadcastMessage>),
+    /// This many broadcasts of a handler are lost.
+    Missed(HandlerId, u64),
 }
 
 #[derive(Debug)]
@@ -98,12 +112,15 @@ impl Processes {
 
     /// Holds an item if it must wait for its name. Returns it otherwise.
     pub(crate) fn hold(&mut self, cx: &Context<'_>, item: Early) -> Option<Early> {
-        let is_held = cx.config.processes.hold_until_started || matches!(item, Early::Message(_));
+        let is_held = cx.config.processes.hold_until_started || item.is_message();
         let name = (is_held && self.is_starting(cx)).then(|| item.addressee()).flatten();
-        let is_process =
-            |it: &Addressee| !it.is_function && self.registry.names.contains_key(&*it.name);
-        match name.filter(|name| !is_process(name)) {
-            Some(name) => self.early_mail.hold(name, item),
+        let has_process = |name: &Addressee| match name {
+            Addressee::Receiver(name) => self.registry.names.contains_key(&**name),
+            Addressee::Function(_) => false,
+            Addressee::Handler(handler) => self.listeners.of(*handler).next().is_some(),
+        };
+        match name.filter(|name| !has_process(name)) {
+            Some(name) => self.early_mail.hold(name, item, cx.losses),
             None => Some(item),
         }
     }
@@ -117,25 +134,31 @@ impl EarlyMail {
     /// Releases everything, and holds nothing from now on.
     pub(crate) fn finish_startup(&mut self) {
         let Self { queues, mut released, .. } = mem::take(self);
-        for (_, queue) in queues {
-            released.extend(queue.items.into_iter().map(|(_, item)| item));
+        for (name, mut queue) in queues {
+            let missed = queue.take_missed(&name);
+            released.extend(queue.items.into_iter().map(|(_, item)| item).chain(missed));
         }
         *self = Self { has_started: true, released, ..Self::default() };
     }
 
-    /// Releases the mail of a name that a process has registered. If that process exits during the
-    /// startup, mail waits for its successor.
+    /// Releases the mail of a name that a process has registered.
     pub(super) fn on_process_named(&mut self, name: &ProcessName) {
         if !self.queues.is_empty() {
             let name = Addressee::receiver(name.as_str());
-            self.release_where(&name, &|_| true);
+            self.release_all(&name);
+            // If that process exits during the startup, mail waits for its successor.
             self.queues.entry(name).and_modify(|queue| queue.is_closed = false);
         }
     }
 
-    /// Releases the mail of a mailbox or a function, which only the driver knows.
+    /// Releases the broadcasts to which a process has subscribed.
+    pub(super) fn on_process_subscribed(&mut self, handler: HandlerId) {
+        self.release_all(&Addressee::Handler(handler));
+    }
+
+    /// Releases the mail of a mailbox, a function or a subscription, which only the driver knows.
     pub(crate) fn on_registered(&mut self, name: Addressee) {
-        self.release_where(&name, &|_| true);
+        self.release_all(&name);
         self.queues.entry(name).or_default().is_closed = true;
         if self.queues.len() - self.used_queues >= MAX_REGISTERED {
             self.finish_startup();
@@ -169,7 +192,7 @@ impl EarlyMail {
         }
     }
 
-    fn hold(&mut self, name: Addressee, item: Early) -> Option<Early> {
+    fn hold(&mut self, name: Addressee, item: Early, losses: &LossLedger) -> Option<Early> {
         if !self.queues.contains_key(&name) {
             if self.used_queues == MAX_QUEUES {
                 return Some(item);
@@ -181,6 +204,11 @@ impl EarlyMail {
             return Some(item);
         }
 
+        if let Early::Missed(_, count) = item {
+            queue.missed = queue.missed.saturating_add(count);
+            return None;
+        }
+
         self.last_position += 1;
         if let Some(key) = item.key() {
             self.positions.insert(key, (name, self.last_position));
@@ -189,16 +217,23 @@ impl EarlyMail {
         self.bytes += item.bytes();
         queue.items.insert(self.last_position, item.detached());
 
-        while self.bytes > MAX_BYTES && self.shorten_largest_queue().is_some() {}
+        while self.bytes > MAX_BYTES && self.shorten_largest_queue(losses).is_some() {}
         None
     }
 
     /// Gives up the newest item of the largest queue, so that a flood harms only its own name. The
     /// requests and monitors of that name fail too, because they would hide the loss.
-    fn shorten_largest_queue(&mut self) -> Option<()> {
+    fn shorten_largest_queue(&mut self, losses: &LossLedger) -> Option<()> {
         let (name, queue) = self.queues.iter_mut().max_by_key(|(_, queue)| queue.bytes)?;
         let name = name.clone();
-        let newest = *queue.items.last_key_value()?.0;
+        let (&newest, item) = queue.items.last_key_value()?;
+        // Broadcasts have no order, and their subscriber is told, so the queue stays open.
+        if let Early::Broadcast(message) = item {
+            let count = message.message_count() as u64;
+            queue.missed = queue.missed.saturating_add(count);
+            losses.record(LossCause::BroadcastMissed, count);
+            return self.remove(&name, newest).map(drop);
+        }
         let was_open = !mem::replace(&mut queue.is_closed, true);
 
         let item = self.remove(&name, newest)?;
@@ -207,6 +242,12 @@ impl EarlyMail {
         }
         self.released.push_back(item);
         Some(())
+    }
+
+    fn release_all(&mut self, name: &Addressee) {
+        self.release_where(name, &|_| true);
+        let missed = self.queues.get_mut(name).and_then(|queue| queue.take_missed(name));
+        self.released.extend(missed);
     }
 
     fn release_where(&mut self, name: &Addressee, is_wanted: &dyn Fn(&Early) -> bool) {
@@ -230,6 +271,15 @@ impl EarlyMail {
     }
 }
 
+impl Queue {
+    fn take_missed(&mut self, name: &Addressee) -> Option<Early> {
+        let (Addressee::Handler(handler), count @ 1..) = (name, mem::take(&mut self.missed)) else {
+            return None;
+        };
+        Some(Early::Missed(*handler, count))
+    }
+}
+
 impl Early {
     /// The name of the application to which this is addressed.
     fn addressee(&self) -> Option<Addressee> {
@@ -246,29 +296,37 @@ impl Early {
                 | ProcessMessage::Exit { to: TargetAt::Name(name), .. },
             ) => (name.as_str(), false),
             Self::Signal(..) => return None,
+            Self::Broadcast(message) => return Some(Addressee::Handler(message.target_handler())),
+            Self::Missed(handler, _) => return Some(Addressee::Handler(*handler)),
         };
         // Aliases are reserved names too.
         let is_of_library = name.starts_with(ProcessName::RESERVED) || is_service(name);
-        (!is_of_library).then(|| Addressee { name: name.into(), is_function })
+        let addressee = if is_function { Addressee::Function } else { Addressee::Receiver };
+        (!is_of_library).then(|| addressee(name.into()))
+    }
+
+    /// Whether this is a message, a cast, an `rpc_cast` or about broadcasts. Its sender would not learn of a loss.
+    fn is_message(&self) -> bool {
+        match self {
+            Self::Request(request) => request.id().is_cast(),
+            Self::Signal(..) => false,
+            Self::Message(_) | Self::Broadcast(_) | Self::Missed(..) => true,
+        }
     }
 
     /// Whether its sender awaits nothing that could hide a loss.
-    const fn is_one_way(&self) -> bool {
-        matches!(self, Self::Message(_) | Self::Signal(_, ProcessMessage::Exit { .. }))
+    fn is_one_way(&self) -> bool {
+        self.is_message() || matches!(self, Self::Signal(_, ProcessMessage::Exit { .. }))
     }
 
     fn key(&self) -> Option<Cancelable> {
         match self {
             Self::Request(request) if request.is_cast() => None,
-            Self::Request(request) => {
-                let mut header = request.header.clone();
-                header.take_timeout();
-                Some(Cancelable::request(request.peer, header.request))
-            }
+            Self::Request(request) => Some(Cancelable::request(request.peer, request.id())),
             Self::Signal(from, ProcessMessage::Monitor { monitor, .. }) => {
                 Some(Cancelable::monitor(from.node, *monitor))
             }
-            Self::Message(_) | Self::Signal(..) => None,
+            _ => None,
         }
     }
 
@@ -276,7 +334,8 @@ impl Early {
         match self {
             Self::Message(Delivery { payload, .. })
             | Self::Request(EarlyRequest { payload, .. }) => payload.len().max(MIN_ITEM_BYTES),
-            Self::Signal(..) => MIN_ITEM_BYTES,
+            Self::Broadcast(it) => (it.key.len() + it.payload.len()).max(MIN_ITEM_BYTES),
+            Self::Signal(..) | Self::Missed(..) => MIN_ITEM_BYTES,
         }
     }
 
@@ -292,11 +351,22 @@ impl Early {
         {
             *destination = copy;
         }
+        if let Self::Broadcast(message) = &mut self {
+            let message = Arc::make_mut(message);
+            message.key = Bytes::copy_from_slice(&message.key);
+            message.payload = Bytes::copy_from_slice(&message.payload);
+        }
         self
     }
 }
 
 impl EarlyRequest {
+    fn id(&self) -> RequestId {
+        let mut header = self.header.clone();
+        header.take_timeout();
+        header.request
+    }
+
     /// Whether this may be an `rpc_cast`. It runs however late it is, although its sender withdraws it
     /// after a timeout, or has gone.
     pub(crate) fn is_cast(&self) -> bool {
@@ -308,11 +378,11 @@ impl EarlyRequest {
 impl Addressee {
     /// The name of a process or a mailbox.
     pub(crate) fn receiver(name: &str) -> Self {
-        Self { name: name.into(), is_function: false }
+        Self::Receiver(name.into())
     }
 
     pub(crate) fn function(name: &str) -> Self {
-        Self { name: name.into(), is_function: true }
+        Self::Function(name.into())
     }
 }
 

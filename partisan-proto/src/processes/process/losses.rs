@@ -70,7 +70,8 @@ impl Processes {
         losses: &Losses,
     ) {
         let concerned = self.monitors.set_at(node).filter(|(monitor, target)| {
-            losses.concern(monitor.owner, *target) && !self.is_of_library(monitor.owner)
+            losses.concern(monitor.owner, *target)
+                && self.is_of_application(*monitor, self.monitors.tag_of(*monitor))
         });
         let concerned: Vec<MonitorId> = concerned.map(|(monitor, _)| monitor).collect();
 

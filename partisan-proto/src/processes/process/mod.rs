@@ -2,8 +2,10 @@
 
 mod actor;
 mod broken_lanes;
+mod dropped_casts;
 mod early_mail;
 mod failure;
+mod flushing;
 pub(crate) mod host_status;
 mod leasing;
 mod limits;
@@ -16,6 +18,7 @@ mod notices;
 mod order;
 mod parents;
 mod registry;
+pub(crate) mod requests;
 pub(crate) mod schedule;
 mod serving;
 mod sessions;
@@ -34,6 +37,7 @@ use core::hash::Hash;
 pub use self::broken_lanes::SESSION_TAG;
 use self::early_mail::EarlyMail;
 pub(crate) use self::early_mail::{Addressee, Cancelable, Early, EarlyRequest};
+use self::flushing::Stopping;
 use self::leasing::Leasing;
 pub(crate) use self::leasing::{Condition, Mail, Order};
 use self::limits::{Limit, LimitReports};
@@ -44,6 +48,7 @@ use self::notices::Notices;
 use self::order::SignalOrder;
 use self::parents::Parents;
 use self::registry::{Process, Registry};
+pub(crate) use self::requests::NodeRequest;
 use self::subscriptions::Subscriptions;
 pub(crate) use self::timers::DelayedMessage;
 use self::timers::ProcessTimers;
@@ -54,12 +59,14 @@ use crate::interface::{
 };
 use crate::monitors::{self, Monitors};
 use crate::types::log::{Variant, debug};
-use crate::types::ordered::OrderedMap;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     ChannelId, CommandError, ConnectionId, Duration, ExitReason, HandlerId, Incarnation, Instance,
     Instant, MonitorId, NodeId, ProcessId, ProcessName, Serial, Target, TimerId,
 };
-use crate::wire::{ControlMessage, ProcessAt, ProcessMessage, ServerAt, StableHasher, TargetAt};
+use crate::wire::{
+    ControlMessage, ProcessAt, ProcessMessage, ServerAt, StableHasher, TargetAt, read_notice,
+};
 
 /// The processes of a node, with their names, monitors, links, subscriptions and timers.
 #[derive(Debug)]
@@ -75,6 +82,10 @@ pub(crate) struct Processes {
     /// The channels whose monitors and links fire unless their session ends first, each with the
     /// membership connection of that session.
     in_doubt: OrderedMap<(NodeId, ChannelId), ConnectionId>,
+    /// A cache of remote addresses that the application does not monitor.
+    unwatched: OrderedSet<(NodeId, TargetAt)>,
+    /// The processes that were asked to stop.
+    stopping: OrderedMap<Serial, Stopping>,
     leasing: Leasing,
     limits: LimitReports,
     parents: Parents,
@@ -96,6 +107,8 @@ impl Processes {
             timers: ProcessTimers::default(),
             order: SignalOrder::default(),
             in_doubt: OrderedMap::new(),
+            unwatched: OrderedSet::new(),
+            stopping: OrderedMap::new(),
             leasing: Leasing::default(),
             limits: LimitReports::default(),
             parents: Parents::default(),
@@ -206,6 +219,9 @@ impl Processes {
             ProcessAct::Ended(reason) => self.end(cx, transport, serial, reason),
 
             ProcessAct::Monitor { number, target, lane, tag, alias } => {
+                if !self.unwatched.is_empty() {
+                    self.unwatched.remove(&(target.node(), TargetAt::of(&target)));
+                }
                 let monitor = MonitorId { owner: serial, number };
                 match alias {
                     Some(until) if !self.alias(cx, monitor, until) => {
@@ -237,7 +253,10 @@ impl Processes {
 
             ProcessAct::MonitorNodes(filter) => self.subscribe(cx, transport, serial, &filter),
             ProcessAct::DemonitorNodes(filter) => self.subscriptions.remove(serial, &filter),
-            ProcessAct::Subscribe(handler) => self.listeners.add(handler, serial),
+            ProcessAct::Subscribe(handler) => {
+                self.listeners.add(handler, serial);
+                self.early_mail.on_process_subscribed(handler);
+            }
             ProcessAct::Unsubscribe(handler) => self.listeners.remove(handler, serial),
 
             ProcessAct::Link(other) => {
@@ -347,6 +366,7 @@ impl Processes {
             self.membership.forget_all(serial);
             self.timers.forget(cx, serial);
             self.leasing.forget(cx, serial);
+            self.forget_stop(cx, serial);
 
             let exited = monitors::Input::Exited { process: serial, reason: reason.clone() };
             for output in self.outputs_of(cx, exited) {
@@ -371,11 +391,14 @@ impl Processes {
         if serial == Serial::NODE {
             return None;
         }
-        let process = self.registry.running.get(&serial)?;
+        let traps_exits = self.registry.running.get(&serial)?.trap_exit;
+        if !linked {
+            self.record_stop(cx, serial, from, reason);
+        }
 
         // As in Erlang, only an explicit `Kill` cannot be trapped; one from a link can.
         let is_kill = !linked && *reason == ExitReason::Kill;
-        if process.trap_exit && !is_kill {
+        if traps_exits && !is_kill {
             let signal = Signal::Exit { from, reason: reason.clone() };
             cx.act(Action::Signal { process: serial, signal });
             return None;
@@ -394,6 +417,9 @@ impl Processes {
         }
 
         let reason = if is_kill { ExitReason::Killed } else { reason.clone() };
+        if !linked && self.exits_after_flush(cx, serial, &reason) {
+            return None;
+        }
         cx.act(Action::End { process: serial, reason: reason.clone() });
         Some(reason)
     }
@@ -418,6 +444,8 @@ impl Processes {
             self.on_exit_to_node(from, &reason);
         } else if let Some(to) = self.registry.resolve(&to) {
             self.on_exit_signal(cx, transport, from, to, &reason);
+        } else if let Some(request) = read_notice(&to, &reason) {
+            self.on_request(cx, transport, from.serial, request);
         }
     }
 
@@ -483,6 +511,8 @@ impl Processes {
             ProcessMessage::Exit { from, to, reason, linked: false } => {
                 if let Some(to) = self.registry.resolve(&to) {
                     self.on_exit_signal(cx, transport, from.on(peer), to, &reason);
+                } else if let Some(notice) = read_notice(&to, &reason) {
+                    self.on_notice(cx, transport, from.on(peer), notice);
                 }
             }
             ProcessMessage::Down { .. }
@@ -597,6 +627,7 @@ impl Processes {
         self.timers.hash(hasher);
         self.order.hash(hasher);
         self.in_doubt.iter().for_each(|channel| channel.hash(hasher));
+        self.stopping.iter().for_each(|process| process.hash(hasher));
         self.leasing.hash(hasher);
         self.failed_supervisor.iter().for_each(|it| it.hash(hasher));
         self.early_mail.fingerprint(hasher);

@@ -74,6 +74,9 @@ impl Processes {
             Output::Send { to, lane, message: ProcessMessage::Down { monitor, reason } } => {
                 self.send_down(cx, transport, (to, monitor), lane, reason);
             }
+            Output::Send { to: node, lane, message: ProcessMessage::Link { from, to } } => {
+                self.send_link(cx, (node, lane), from, to);
+            }
             Output::Send { to, lane, message } => self.signal(cx, to, lane, message),
             Output::Signal { process, signal } => {
                 if let Signal::Down { number, .. } = signal {

@@ -36,6 +36,9 @@ const ACK_EVERY: u64 = 32;
 /// A series keeps the capacity for this many signals once the peer has caught up.
 const MAX_IDLE_CAPACITY: usize = 8_192;
 
+/// A series with this many unacknowledged signals has a backlog: the peer has not read its newer half.
+const BACKLOG: usize = 1_024;
+
 /// The sequencing and retransmission state of the signals exchanged with peers.
 #[derive(Debug, Default, Hash)]
 pub(super) struct SignalOrder {
@@ -212,6 +215,23 @@ impl SignalOrder {
         };
         (cx.routes.is_connecting(node) || self.is_behind_queue(cx, node, lane.of_signals()))
             && !is_of_library()
+    }
+
+    /// Whether an equal signal still waits in the backlog of a lane. A peer that does not read then cannot make this
+    /// node queue ever more copies.
+    pub(super) fn is_in_backlog(
+        &self,
+        cx: &Context<'_>,
+        node: NodeId,
+        lane: Lane,
+        message: &ProcessMessage,
+    ) -> bool {
+        let connection = cx.routes.keyed_lane(node, lane.channel, lane.key.unwrap_or(0));
+        let series = connection.and_then(|connection| self.sent.get(&(node, connection)));
+        series.is_some_and(|Series { unacked, .. }| {
+            unacked.len() >= BACKLOG
+                && unacked.iter().rev().take(BACKLOG / 2).any(|it| it == message)
+        })
     }
 
     /// Whether a detour around this lane could overtake what is queued for it.

@@ -137,6 +137,7 @@ impl Processes {
         node: NodeId,
         reason: Option<CloseReason>,
     ) {
+        self.end_doubts(cx, node, reason.is_none_or(CloseReason::is_on_purpose));
         self.notices.forget(node);
         self.order.forget(node);
         self.early_mail.on_session_ended(node);

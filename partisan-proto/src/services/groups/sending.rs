@@ -251,6 +251,10 @@ impl Forwarder {
 }
 
 impl Actor for Forwarder {
+    fn is_of_library(&self) -> bool {
+        true
+    }
+
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         self.monitor = cx.monitor(self.server);
         let started = MemberMessage::ForwarderStarted(self.group.clone(), cx.me().serial);

@@ -380,6 +380,10 @@ impl KeyRouter {
 }
 
 impl Actor for KeyRouter {
+    fn is_of_library(&self) -> bool {
+        true
+    }
+
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         cx.trap_exit(true);
         self.counts.begin(cx.now());

@@ -524,6 +524,10 @@ impl QueuedTickets {
 }
 
 impl Actor for Shard {
+    fn is_of_library(&self) -> bool {
+        true
+    }
+
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         cx.monitor(self.router);
         self.ask_for_lease(cx);

@@ -252,7 +252,6 @@ impl Audiences {
         path: FeedPath,
         mut each: impl FnMut(&mut Receiver, usize, Lane),
     ) -> Option<u64> {
-        self.published += u64::from(!topic.is_pattern());
         let Some(audience) = self.by_topic.find(topic, index) else {
             self.history.insert(ordering_key(topic));
             return None;
@@ -288,15 +287,15 @@ impl Audiences {
         let version = (self.run, self.patterns.version());
         if core::mem::replace(&mut draft.matched_in, version) != version {
             draft.patterns.clear();
-            self.patterns.for_each_match(topic, |it| draft.patterns.push((it.clone(), 0)));
+            self.patterns.for_each_match(topic, |it| draft.patterns.push((it.clone(), 0, false)));
         }
-        draft.patterns_done = 0;
+        self.published += 1;
+        draft.patterns.iter_mut().for_each(|(.., is_numbered)| *is_numbered = false);
         draft.copies.clear();
 
         // Most names of a router have only patterns, and each would otherwise cost a search and a hash.
         let additions = (self.run, self.additions);
         if draft.cached_miss == Some(additions) {
-            self.published += 1;
             return Dispatch { lane: Lane { channel, key: None }, index: 0 };
         }
         let dispatch = self.dispatch(topic, &mut draft.index, channel, &mut draft.copies);
@@ -304,15 +303,16 @@ impl Audiences {
         dispatch
     }
 
-    /// Numbers a publication that the driver sends for its next pattern.
+    /// Numbers a publication that the driver sends for the pattern at this position.
     #[inline]
     pub(super) fn begin_pattern(
         &mut self,
         channel: ChannelId,
         draft: &mut Draft,
+        position: usize,
     ) -> Option<Dispatch> {
-        let (pattern, index) = draft.patterns.get_mut(draft.patterns_done)?;
-        draft.patterns_done += 1;
+        let (pattern, index, is_numbered) = draft.patterns.get_mut(position)?;
+        *is_numbered = true;
         Some(self.dispatch(pattern, index, channel, &mut draft.copies))
     }
 
@@ -348,13 +348,13 @@ impl Audiences {
     /// learn of the loss.
     pub(super) fn skip_patterns(&mut self, channel: ChannelId, draft: &mut Draft) {
         let path = FeedPath { channel, is_direct: true };
-        let done = core::mem::replace(&mut draft.patterns_done, draft.patterns.len());
-        for (pattern, index) in draft.patterns.iter_mut().skip(done) {
+        for (pattern, index, is_numbered) in draft.patterns.iter_mut().filter(|it| !it.2) {
+            *is_numbered = true;
             self.stamp(pattern, index, path, |to, feed, _| _ = to.feeds[feed].next_stamp());
         }
     }
 
-    /// Sends a publication from the server, to its topic or to a pattern. For each forwarder, `way_to`
+    /// Sends a publication from the server, to the forwarders of its topic or of a pattern for which `is_due` holds. For each, `way_to`
     /// returns how to send the copy, and whether its node can be dialed on demand. A direct copy for such
     /// a node waits for its session.
     pub(super) fn publish(
@@ -362,10 +362,14 @@ impl Audiences {
         cx: &mut ActorContext<'_>,
         topic: &TopicName,
         Publication { channel, event, .. }: &Publication,
+        is_due: impl Fn(ProcessId) -> bool,
         mut way_to: impl FnMut(&Receiver, Stamp, Lane) -> (CopyWay, bool),
     ) {
         let path = FeedPath { channel: *channel, is_direct: false };
         self.stamp(topic, &mut 0, path, |to, feed_index, lane| {
+            if !is_due(to.process()) {
+                return;
+            }
             // A skipped copy uses up its number too, so that the subscribers learn of the loss.
             let stamp = to.feeds[feed_index].next_stamp();
             let (way, can_dial) = way_to(to, stamp, lane);

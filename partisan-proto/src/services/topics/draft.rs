@@ -44,12 +44,10 @@ pub struct Draft {
     pub(super) index: usize,
     /// If the topic itself had no forwarder at the last lookup: the server, and how many topics it had added.
     pub(super) cached_miss: Option<(Run, u64)>,
-    /// The patterns that match the topic, each with its table index.
-    pub(super) patterns: Vec<(TopicName, usize)>,
+    /// The patterns that match the topic, each with its table index, and whether the publication has been numbered for it.
+    pub(super) patterns: Vec<(TopicName, usize, bool)>,
     /// The server whose patterns these are, and the version of its trie.
     pub(super) matched_in: (Run, u64),
-    /// How many of them the publication has been numbered for.
-    pub(super) patterns_done: usize,
 }
 
 /// The numbered copies of a [`Draft`] for its topic or for one pattern; for drivers.
@@ -82,11 +80,17 @@ impl Draft {
         Ok(())
     }
 
-    /// The next pattern that must get the publication, with its position among the matches.
+    /// The patterns that must get the publication.
+    #[inline]
+    pub fn patterns(&self) -> impl ExactSizeIterator<Item = &TopicName> {
+        self.patterns.iter().map(|(pattern, ..)| pattern)
+    }
+
+    /// Whether the publication has yet to be numbered for one of them.
     #[inline]
     #[must_use]
-    pub fn next_pattern(&self) -> Option<(usize, &TopicName)> {
-        self.patterns.get(self.patterns_done).map(|(pattern, _)| (self.patterns_done, pattern))
+    pub fn has_patterns_left(&self) -> bool {
+        self.patterns.iter().any(|(.., is_numbered)| !is_numbered)
     }
 
     /// Frees the memory of a long publication.

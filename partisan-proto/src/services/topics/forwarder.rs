@@ -30,7 +30,7 @@ use crate::processes::{Actor, ActorContext, Input, Offer};
 use crate::services::receiver_poll::ReceiverPoll;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    ChannelId, Duration, ExitReason, Instant, NodeId, ProcessId, Serial, read_flat,
+    ChannelId, Duration, ExitReason, Instant, LossCause, NodeId, ProcessId, Serial, read_flat,
 };
 use crate::wire::detach;
 
@@ -311,6 +311,7 @@ impl Forwarder {
 
     /// Reports a loss to all subscribers. `missed` is `None` if its size is unknown.
     fn on_loss(&mut self, cx: &mut ActorContext<'_>, missed: Option<u64>) {
+        cx.record_loss(LossCause::PublicationMissed, missed.unwrap_or(0));
         for subscriber in self.subscribers.values_mut() {
             subscriber.missed = subscriber.missed.saturating_add(missed.unwrap_or(0));
             subscriber.has_gap |= missed.is_none();
@@ -347,6 +348,7 @@ impl Forwarder {
                     subscriber.missed = subscriber.missed.saturating_add(1);
                     subscriber.detached_copies = DETACHED_COPIES;
                     self.unreported.add(cx, Some(1));
+                    cx.record_loss(LossCause::SlowSubscriber, 1);
                 }
                 WhenFull::Wait => {
                     self.blocked.insert(*to, copy());
@@ -433,6 +435,10 @@ impl Forwarder {
 }
 
 impl Actor for Forwarder {
+    fn is_of_library(&self) -> bool {
+        true
+    }
+
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         self.monitor = cx.monitor(self.server);
     }

@@ -225,11 +225,11 @@
 //! | Any other text between slashes | The same text |
 //!
 //! To the protocol, a pattern is a topic of its own, with a forwarder and feeds. A publisher matches the name against
-//! a trie of all patterns in the cluster, and publishes to the topic and then to each match. So a pattern has the
+//! a trie of all patterns in the cluster, and publishes to the topic and to each match. None waits for another. So a pattern has the
 //! guarantees of one topic, a node gets one copy for each of its patterns that match, and a name without a
-//! subscriber takes no memory. If a publisher is canceled in between, the remaining patterns get
+//! subscriber takes no memory. If a publisher is canceled while a pattern is blocked, that pattern gets
 //! [`TopicEvent::Missed`] or [`TopicEvent::Gap`]. If its node shuts down in between, the publication fails, and
-//! the remaining patterns are not told of it.
+//! a blocked pattern is not told of it.
 //!
 //! A publisher's node cannot tell whether its earlier publications match a new pattern. So if it has published at all,
 //! and confirms a subscription of that pattern's node late, that subscription gets a gap.

@@ -515,7 +515,13 @@ fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
         let mut sent = 0;
         while audiences.receivers(&t)[0].full_window().is_none() {
             bench.step(|cx| {
-                audiences.publish(cx, &long.topic, &long, |_, _, _| (CopyWay::Direct, false))
+                audiences.publish(
+                    cx,
+                    &long.topic,
+                    &long,
+                    |_| true,
+                    |_, _, _| (CopyWay::Direct, false),
+                )
             });
             sent += 1;
         }

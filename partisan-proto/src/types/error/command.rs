@@ -186,7 +186,9 @@ pub enum CommandError {
         holder: Serial,
     },
     /// The name begins with a prefix that is reserved for the node.
-    #[error("names that begin with `partisan.` are reserved; choose a name other than `{0}`")]
+    #[error(
+        "the name `{0}` is reserved for the library; choose one that does not begin with `partisan`"
+    )]
     ReservedName(ProcessName),
     /// Too many names are registered on this node.
     #[error("{limit} names are registered here already; raise processes.max_names")]

@@ -77,7 +77,7 @@ impl<P: Protocol> ServerGroup<P> {
                 Err(error) => Err(SendError::Encode(error)),
             };
             if let Err(error) = sent {
-                self.node.driver.on_cast_lost(server.reference().target().node(), &error);
+                self.node.on_cast_lost(server.reference().target(), error).await;
             }
         });
         join_all(sends).await;

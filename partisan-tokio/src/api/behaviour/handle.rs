@@ -289,7 +289,8 @@ impl<P: Protocol> ServerHandle<P> {
     }
 
     /// Sends a message without waiting for a reply (`gen_server:cast/2`). It waits only under
-    /// backpressure from the send queue or the mailbox. Errors are logged.
+    /// backpressure from the send queue or the mailbox. Errors are logged, and counted by
+    /// [cause](crate::operations::LossCause). A monitor of the server [learns of them](crate::manual::messaging#confirm-that-casts-arrived).
     /// A server reports a cast that it cannot decode by its length, without its bytes. System requests such as `resume`
     /// pass a full mailbox.
     ///
@@ -328,7 +329,7 @@ impl<P: Protocol> ServerHandle<P> {
             Err(error) => Err(SendError::Encode(error)),
         };
         if let Err(error) = sent {
-            self.node.driver.on_cast_lost(self.server.target().node(), &error);
+            self.node.on_cast_lost(self.server.target(), error).await;
         }
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use partisan_proto::driver::host::SESSION_TAG;
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::Actor;
 use partisan_proto::processes::behaviour::gen_event::{Bus, EventManager};
@@ -297,7 +298,7 @@ async fn start<E: Engine + 'static>(
     // Only a dropped start spares its caller. A failed one signals through the link.
     drop(guard.linked_to(None));
     // Wait for the process to exit, because a retry would otherwise find its name still taken.
-    node.monitor(process).await?.down().await;
+    node.monitor_tagged(process.into(), SESSION_TAG).await?.down().await;
     match started {
         Ok(_declined) => Err(ServerStartError::Ignored),
         Err(error) => Err(error.into()),

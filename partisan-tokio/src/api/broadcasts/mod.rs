@@ -120,7 +120,8 @@ impl Node {
     }
 
     /// Subscribes to a handler's future broadcasts. The subscriber receives each one once. A
-    /// handler can have several subscribers.
+    /// handler can have several subscribers. On a starting `Service`, the first one also gets the broadcasts that have
+    /// arrived before it.
     ///
     /// # Errors
     /// [`NodeError::UnknownHandler`]; [`NodeError::Stopped`].
@@ -128,6 +129,7 @@ impl Node {
         let handler = self.configured_handler(handler)?;
         let flow = self.driver.mailboxes.flow();
         let subscribed = self.driver.subscriptions.subscribe(handler, overflow, flow);
+        self.driver.on_subscribed(handler);
         subscribed.ok_or(NodeError::Stopped)
     }
 

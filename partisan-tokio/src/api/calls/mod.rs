@@ -17,6 +17,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::driver::host::Sender;
 use partisan_proto::interface::{Lane, Server};
+use partisan_proto::internals::host::on_unsendable_cast;
+use partisan_proto::types::{LossCause, Serial};
 use partisan_proto::types::{Target, write_checked};
 use partisan_proto::{ChannelId, NodeId};
 use serde::Serialize;
@@ -25,6 +27,8 @@ use serde::de::DeserializeOwned;
 use crate::api::Node;
 use crate::api::sending::SendOptions;
 use crate::driver::calls::{ClientSpan, ErrorOf};
+use crate::types::boxed::Boxed;
+use crate::types::error::SendError;
 
 /// Options for a call. By default the timeout is five seconds, as for `gen_server:call/2`, and the
 /// request uses the channel and the ordering key of the server's handle. Without a handle, it uses
@@ -262,12 +266,33 @@ impl Node {
     #[doc(hidden)]
     pub async fn cast<T: Serialize + ?Sized + Sync>(&self, target: impl Into<Target>, message: &T) {
         let target = target.into();
-        let node = target.node();
         if let Err(error) =
-            self.send_from(Sender::Task, target, message, &SendOptions::default()).await
+            self.send_from(Sender::Task, target.clone(), message, &SendOptions::default()).await
         {
-            self.driver.on_cast_lost(node, &error);
+            self.on_cast_lost(&target, error).await;
         }
+    }
+
+    /// Records and logs a cast that was not sent. If it never could be, the monitors of its target have fired
+    /// when this completes. It is boxed to keep the future of a cast small.
+    #[cold]
+    pub(crate) fn on_cast_lost(&self, target: &Target, error: SendError) -> Boxed<'_, ()> {
+        let cause = match &error {
+            SendError::Encode(_) => LossCause::Unsendable,
+            SendError::Command(error) => LossCause::of_send(error),
+            _ => LossCause::Unreachable,
+        };
+        self.driver.losses.record(cause, 1);
+        self.driver.log_lost_cast(target.node(), &error);
+
+        let act = (cause == LossCause::Unsendable).then(|| on_unsendable_cast(self.id, target));
+        Boxed::new(async move {
+            if let Some(act) = act {
+                // This fails only if the node has stopped, which fires all monitors.
+                _ = self.driver.operations.act(self.order.sender(), Serial::NODE, act).await;
+                self.in_order().await;
+            }
+        })
     }
 }
 

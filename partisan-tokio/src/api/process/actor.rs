@@ -36,6 +36,7 @@ use crate::driver::Driver;
 use crate::driver::calls::ActorObserver;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::messaging::mailbox::Entry;
+use crate::driver::processes::flush::FlushPoll;
 use crate::driver::processes::spawn::{KillOnDrop, Task, task};
 use crate::io::NodeActivity;
 use crate::types::boxed::Boxed;
@@ -159,6 +160,8 @@ pub(super) struct ActorTask {
     pub(super) waits: Option<Box<Waits>>,
     /// Whether the actor must move to the event loop before it can continue.
     pub(super) needs_loop: bool,
+    /// Whether the event loop has been told that the actor buffers output.
+    pub(super) is_buffering: bool,
     is_lease_server: bool,
     is_server: bool,
     /// The exit reason, set once the exiting actor's pending effects have been flushed.
@@ -193,6 +196,7 @@ pub(crate) fn actor_task(
     let driver = &process.node().driver;
     caught(|| driver.machine.observe(NodeActivity::Spawned(process.id(), &*actor)));
     process.state().mailbox.set_label(|| caught(|| actor.label()).unwrap_or_default());
+    process.state().mailbox.set_of_library(caught(|| actor.is_of_library()).unwrap_or(false));
     if let Some(direct) = actor.direct_delivery() {
         process.state().mailbox.set_direct_delivery(direct);
     }
@@ -209,6 +213,7 @@ pub(crate) fn actor_task(
     runner.set_time_of_day(driver.machine.time_of_day());
     runner.set_rtt_estimator(driver.rtt.clone());
     runner.set_names(driver.node_names.clone());
+    runner.share_losses(&driver.losses);
     runner.share_status(&driver.host_status);
     runner.cooperate(&driver.host_status);
     runner.share_exit_flag(Arc::clone(process.state()) as _);
@@ -227,6 +232,7 @@ pub(crate) fn actor_task(
         spare_effects: SpareEffects::default(),
         waits: None,
         needs_loop: false,
+        is_buffering: false,
         is_lease_server,
         is_server: kind == ProcessKind::Server,
         end: None,
@@ -269,6 +275,9 @@ impl ActorTask {
             if !self.runner.output().is_idle() || self.waits.is_some() {
                 self.poll_output(task);
             }
+            if self.is_buffering && !self.needs_loop && self.poll_flush(task) {
+                continue;
+            }
 
             if self.process.state().is_gone() {
                 return Poll::Ready(Some(ExitReason::Shutdown));
@@ -292,6 +301,19 @@ impl ActorTask {
     /// could pass before `terminate`. No reply could travel before the step is over anyway.
     fn can_visit_loop(&self) -> bool {
         !self.runner.is_step_split() || Handle::current().metrics().num_workers() > 1
+    }
+
+    /// Begins the flush, if the actor was asked to stop while it buffers output. Returns whether it was.
+    fn poll_flush(&mut self, task: &Context<'_>) -> bool {
+        match self.process.state().flush.poll(self.runner.output().is_buffering(), task.waker()) {
+            FlushPoll::Due(reason) => {
+                self.dispatcher(None).flush_and_exit(reason);
+                return true;
+            }
+            FlushPoll::Drained => self.is_buffering = false,
+            FlushPoll::Pending => {}
+        }
+        false
     }
 
     /// Runs the next step. Returns `false` if no more input can arrive.
@@ -598,8 +620,9 @@ impl ActorTask {
 
 impl Drop for ActorTask {
     fn drop(&mut self) {
-        if let Some(report) = self.runner.output().lost() {
-            self.process.node().driver.log_report(self.process.id(), &report);
+        let driver = &self.process.node().driver;
+        if let Some(report) = self.runner.output().on_exit(&driver.losses) {
+            driver.log_report(self.process.id(), &report);
         }
     }
 }
@@ -627,7 +650,10 @@ fn with_step(
 /// the process has exited.
 fn next_input(process: &mut Process) -> Option<processes::Input> {
     Some(match process.next_prefetched()? {
-        Entry::Message(_) | Entry::Request(..) if process.state().is_gone() => return None,
+        entry @ (Entry::Message(_) | Entry::Request(..)) if process.state().is_gone() => {
+            process.state().mailbox.record_unhandled(entry.as_message());
+            return None;
+        }
         Entry::Message(message) => processes::Input::Message {
             from: message.from,
             channel: message.channel,

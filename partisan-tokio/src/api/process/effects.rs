@@ -12,7 +12,7 @@ use partisan_proto::interface::{self, Broadcast, Lane, ProcessAct};
 use partisan_proto::internals::host::{Attempt, EffectDriver, Obstacle, Output, Place, caught};
 use partisan_proto::processes::behaviour::Report;
 use partisan_proto::processes::{Actor, Effect};
-use partisan_proto::types::{RequestId, Serial};
+use partisan_proto::types::{LossLedger, RequestId, Serial};
 use partisan_proto::wire::Destination;
 use partisan_proto::{CommandError, ExitReason, Instant, NodeId, ProcessName, Signal};
 
@@ -172,6 +172,7 @@ impl EffectDriver for Performer<'_> {
         let supervisor = self.actor.runner.supervisor();
         let mailbox_limit = None;
         let state = parent.node().driver.new_process(serial, mailbox_limit);
+        state.mailbox.set_of_library(caught(|| actor.is_of_library()).unwrap_or(false));
         if let Some(monitor) = options.monitor
             && monitor.owner == parent.id().serial
         {
@@ -220,8 +221,18 @@ impl EffectDriver for Performer<'_> {
         self.node().driver.log_report(process, &report);
     }
 
-    fn on_cast_lost(&mut self, to: NodeId, error: &CommandError) {
-        self.node().driver.on_cast_lost(to, &error.clone().into());
+    fn losses(&self) -> &LossLedger {
+        &self.node().driver.losses
+    }
+
+    fn on_unreachable(&mut self, to: NodeId, error: &CommandError) {
+        self.node().driver.log_lost_cast(to, &error.clone().into());
+    }
+
+    fn on_retry_due(&mut self) {
+        if !std::mem::replace(&mut self.actor.is_buffering, true) {
+            self.actor.process.state().flush.on_buffering();
+        }
     }
 
     fn end(&mut self, reason: ExitReason) {

@@ -64,6 +64,14 @@ pub struct Process {
     serving: Serving,
 }
 
+impl Drop for Process {
+    fn drop(&mut self) {
+        let skipped = self.skipped_inputs.iter_from(0).filter(|it| matches!(it, Input::Message(_)));
+        self.state.mailbox.record_unhandled(skipped.filter_map(Input::payload));
+        self.state.mailbox.on_receiver_dropped(&self.prefetched);
+    }
+}
+
 impl Process {
     pub(crate) fn new(node: Node, state: Arc<ProcessState>) -> Self {
         let prefetched = VecDeque::new();
@@ -251,8 +259,13 @@ impl Process {
     pub(super) fn refuse_queued(&mut self, failure: &Failure) {
         self.state.mailbox.close();
         while self.prefetch() {
-            if let Some(Entry::Request(reply_to, _)) = self.next_prefetched() {
-                self.node.driver.reply_now(reply_to, Err(failure.clone()));
+            match self.next_prefetched() {
+                Some(Entry::Request(reply_to, _)) => {
+                    self.node.driver.reply_now(reply_to, Err(failure.clone()));
+                }
+                other => {
+                    self.state.mailbox.record_unhandled(other.as_ref().and_then(Entry::as_message))
+                }
             }
         }
     }

@@ -55,6 +55,20 @@ impl Monitor {
         let lost = || Down { target: self.target.clone(), reason: ExitReason::NoConnection };
         self.down.clone().unwrap_or_else(lost)
     }
+
+    /// Returns what [`Monitor::down`] would, if the monitor has fired. Use it to
+    /// [confirm casts](crate::manual::messaging#confirm-that-casts-arrived) after a call has returned.
+    pub fn try_down(&mut self) -> Option<Down> {
+        if self.down.is_none() {
+            let reason = match self.receiver.try_recv() {
+                Ok(Signal::Down { reason, .. }) => reason,
+                Err(oneshot::error::TryRecvError::Empty) => return None,
+                _ => ExitReason::NoConnection,
+            };
+            self.down = Some(Down { target: self.target.clone(), reason });
+        }
+        self.down.clone()
+    }
 }
 
 impl Drop for Monitor {

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join, join_all};
 use partisan_proto::internals::services::{CopyWay, Dispatch, Draft, WaitingCopy};
 use partisan_proto::internals::wire::AppHeader;
 use partisan_proto::processes::topics::{TOPIC_SERVER, TopicName, TopicServer};
@@ -16,7 +16,7 @@ use crate::driver::connections::{MIN_SHARED_PAYLOAD, Payload};
 use crate::driver::sending::Envelope;
 use crate::driver::services::{PublishLock, PublishState, Publishers};
 use crate::types::boxed::Boxed;
-use crate::types::sync::RwLock;
+use crate::types::sync::{Mutex, RwLock};
 use crate::{Node, SendError, SendOptions};
 
 /// A publication that the server has begun. Dropping it tells the patterns that it has not reached.
@@ -52,7 +52,7 @@ impl<'a> Publishing<'a> {
         state: &'a mut PublishState,
     ) -> Self {
         let draft = &mut state.draft;
-        let should_yield = draft.is_for_nobody() && draft.next_pattern().is_none();
+        let should_yield = draft.is_for_nobody() && draft.patterns().len() == 0;
         let channel = dispatch.lane.channel;
         // This guard exists before the first copy is sent, in case an interposer panics.
         let mut this = Self { node, server, channel, state, blocked: None, should_yield };
@@ -64,33 +64,59 @@ impl<'a> Publishing<'a> {
     #[inline]
     pub(super) fn is_complete(&self) -> bool {
         let PublishState { draft, patterns } = &*self.state;
-        self.blocked.is_none() && draft.next_pattern().is_none() && patterns.is_empty()
+        self.blocked.is_none() && draft.patterns().len() == 0 && patterns.is_empty()
     }
 
-    /// Sends the other copies for the topic, and then those for each pattern. An error keeps none of them back.
+    /// Sends the other copies for the topic, and those for each pattern. None waits for another, and an error keeps
+    /// none back.
     pub(super) async fn complete(&mut self) -> Result<(), SendError> {
         let Self { node, server, channel, .. } = *self;
         let PublishState { draft, patterns } = &mut *self.state;
-        let mut outcome = Ok(());
-        if let Some(blocked) = self.blocked.take() {
-            outcome = blocked.await;
-            self.should_yield = true;
+        update_locks(node, patterns, draft, channel);
+        let patterns = &*patterns;
+        let send_to_pattern = |position: usize, draft: &mut Draft| {
+            let dispatch = server.write().dispatch_to_pattern(channel, draft, position);
+            let pattern = &patterns[position].of.topic;
+            dispatch
+                .map(|it| Copies::send(node, server, pattern, it, draft))
+                .ok_or(SendError::Stopped)
+        };
+
+        let mut blocked = Vec::new();
+        let mut locked = Vec::new();
+        for (position, lock) in patterns.iter().enumerate() {
+            match lock.try_lock() {
+                // The copies come first, so that they are dropped before the lock is released.
+                Some(guard) => {
+                    blocked.extend(send_to_pattern(position, draft)?.map(|it| (it, guard)))
+                }
+                None => locked.push(position),
+            }
+        }
+        self.should_yield |= self.blocked.is_some() || !blocked.is_empty();
+        let of_topic = OptionFuture::from(self.blocked.take());
+        if blocked.is_empty() && locked.is_empty() {
+            return of_topic.await.unwrap_or(Ok(()));
         }
 
-        let mut matches = 0;
-        while let Some((position, pattern)) = draft.next_pattern() {
-            let lock = lock_of(node, patterns, position, pattern, channel);
-            let _guard = lock.lock().await;
-            let dispatch = server.write().dispatch_to_pattern(channel, draft);
-            let dispatch = dispatch.ok_or(SendError::Stopped)?;
-            if let Some(blocked) = Copies::send(node, server, &lock.of.topic, dispatch, draft) {
-                outcome = outcome.and(blocked.await);
-                self.should_yield = true;
-            }
-            matches += 1;
+        let draft = Mutex::new(draft);
+        let (draft, send_to_pattern) = (&draft, &send_to_pattern);
+        let mut sends: Vec<Blocked<'_>> = Vec::new();
+        for held in blocked {
+            sends.push(Boxed::new(async move {
+                let mut held = held;
+                (&mut held.0).await
+            }));
         }
-        patterns.truncate(matches);
-        outcome
+        for position in locked {
+            sends.push(Boxed::new(async move {
+                let _guard = patterns[position].lock().await;
+                let copies = send_to_pattern(position, &mut draft.lock())?;
+                OptionFuture::from(copies).await.unwrap_or(Ok(()))
+            }));
+        }
+        let (of_topic, of_patterns) = join(of_topic, join_all(sends)).await;
+        of_topic.into_iter().chain(of_patterns).collect()
     }
 }
 
@@ -98,33 +124,26 @@ impl Drop for Publishing<'_> {
     #[inline]
     fn drop(&mut self) {
         let draft = &mut self.state.draft;
-        if draft.next_pattern().is_some() {
+        if draft.has_patterns_left() {
             self.server.write().cancel_publication(self.channel, draft);
         }
         draft.release();
     }
 }
 
-/// Returns the lock of the pattern at this position, and keeps it for the next publication.
+/// Gets the lock of each pattern of a publication. The next publication usually has the same.
 #[inline]
-fn lock_of<'a>(
-    node: &Node,
-    locks: &'a mut Vec<Arc<PublishLock>>,
-    position: usize,
-    pattern: &TopicName,
-    channel: ChannelId,
-) -> &'a PublishLock {
+fn update_locks(node: &Node, locks: &mut Vec<Arc<PublishLock>>, draft: &Draft, channel: ChannelId) {
     let channel = Some(channel);
-    if locks
-        .get(position)
-        .is_none_or(|lock| lock.of.topic != *pattern || lock.of.channel != channel)
-    {
-        locks.truncate(position);
-        locks.push(
-            node.driver.services.publish_lock(Publishers { topic: pattern.clone(), channel }),
-        );
+    for (position, pattern) in draft.patterns().enumerate() {
+        if locks.get(position).is_none_or(|it| it.of.topic != *pattern || it.of.channel != channel)
+        {
+            locks.truncate(position);
+            let publishers = Publishers { topic: pattern.clone(), channel };
+            locks.push(node.driver.services.publish_lock(publishers));
+        }
     }
-    &locks[position]
+    locks.truncate(draft.patterns().len());
 }
 
 impl Drop for Copies<'_> {

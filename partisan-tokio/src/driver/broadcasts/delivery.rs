@@ -1,13 +1,12 @@
 //! The event loop's batched handling of broadcasts: into the core, and out to subscribers.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use partisan_proto::Event;
 use partisan_proto::driver::queues::Pace;
 use partisan_proto::driver::queues::SubscriberState;
 use partisan_proto::interface::Delivery;
-use partisan_proto::types::{ConnectionId, HandlerId};
+use partisan_proto::types::{ConnectionId, HandlerId, LossCause};
 use partisan_proto::wire::{BroadcastMessage, Decoded, Destination, Frame, Frames};
 
 use crate::driver::Driver;
@@ -83,12 +82,11 @@ impl EventLoop {
     /// process whose mailbox is full misses the broadcast, and is told so.
     pub(crate) fn deliver_broadcasts(&mut self) {
         let Some(first) = self.broadcasts.first() else { return };
-        let Driver { subscriptions, mailboxes, config, .. } = &*self.driver;
+        let Driver { subscriptions, mailboxes, config, losses, .. } = &*self.driver;
         // All buffered broadcasts have the same handler, so the first stands for all.
         let has_process = self.core.broadcast_deliveries(first).next().is_some();
         let handler = first.target_handler();
 
-        let mut unreceived = 0;
         if has_process {
             for message in &self.broadcasts {
                 for delivery in self.core.broadcast_deliveries(message) {
@@ -96,7 +94,7 @@ impl EventLoop {
                     let lane = PeerLane::local(from, channel);
                     if let Err(full) = mailboxes.deliver_local(lane, &destination, payload) {
                         full.report_missed(handler, 1);
-                        unreceived += 1;
+                        losses.record(LossCause::FullProcess, 1);
                     }
                 }
             }
@@ -105,11 +103,9 @@ impl EventLoop {
         let count = self.broadcasts.iter().map(|message| message.message_count() as u64).sum();
         let messages = self.broadcasts.drain(..);
         match subscriptions.deliver(handler, messages, self.now, &config.broadcast) {
-            // With neither a stream nor a process subscribed, every message is unreceived.
-            None if !has_process => unreceived = count,
-            None | Some(SubscriberState::Ready) => {}
+            None => self.core.on_no_subscription(handler, count),
+            Some(SubscriberState::Ready) => {}
             Some(_) => _ = self.full_handlers.insert(handler),
         }
-        subscriptions.unreceived.fetch_add(unreceived, Ordering::Relaxed);
     }
 }

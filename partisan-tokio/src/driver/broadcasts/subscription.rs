@@ -5,7 +5,6 @@ use std::future::poll_fn;
 use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::task::{Context, Poll, Waker, ready};
 use std::vec::Drain;
 
@@ -291,8 +290,6 @@ pub(crate) struct Subscriptions {
     handlers: OrderedMap<String, HandlerId>,
     /// `None` once the node has stopped.
     queues: Mutex<Option<Queues>>,
-    /// Counts broadcasts that had no subscriber, or that a subscribed process missed.
-    pub(crate) unreceived: AtomicU64,
 }
 
 impl Subscriptions {
@@ -303,7 +300,6 @@ impl Subscriptions {
             handlers: names.map(|name| (name.as_str().to_owned(), HandlerId::of(name))).collect(),
             max: config.mailbox(),
             queues: Mutex::new(Some(Queues::default())),
-            unreceived: AtomicU64::new(0),
         }
     }
 

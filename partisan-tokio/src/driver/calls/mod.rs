@@ -19,7 +19,6 @@ mod spans;
 mod tables;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -42,7 +41,6 @@ use super::Driver;
 use super::connections::{Admit, Connection, EnqueueError, Outgoing, PeerLane};
 use super::processes::{Sender, Stopped};
 use super::view::Published;
-use crate::types::panics::caught;
 
 impl Driver {
     /// Handles a received call frame. Returns the frame if only the event loop can handle it.
@@ -198,16 +196,6 @@ impl Driver {
             self.reply_now(request, Err(Failure::Overloaded));
         }
         (matches!(turn, Turn::Begin(_)), trace)
-    }
-
-    /// Counts and logs an `rpc_cast` that its node has refused.
-    #[cold]
-    pub(crate) fn on_cast_refused(&self, to: NodeId) {
-        const TEXT: &str = "an `rpc_cast` was refused: its node is overloaded or shutting down";
-        let lost = self.counters.casts_lost.fetch_add(1, Ordering::Relaxed) + 1;
-        if self.counters.failed_casts.lock().admit(TEXT) {
-            caught(|| tracing::warn!(%to, lost, "{TEXT}"));
-        }
     }
 
     /// The table that holds a call, whether its caller is local or remote. Moves the call there from

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use partisan_proto::driver::call::{CallDriver, CallRoute, Deadline};
 use partisan_proto::driver::queues::Share;
 use partisan_proto::interface::{Lane, Request, Servant, Server};
-use partisan_proto::internals::call::{CallTable, Calls, follower_bytes};
+use partisan_proto::internals::call::{CallTable, Calls, JobKey, follower_bytes};
 use partisan_proto::internals::wire::CallFrame;
 use partisan_proto::types::{
     CallError, ConnectionId, Failure, Instance, ReplyTo, RequestId, Serial, TraceParent,
@@ -153,9 +153,24 @@ impl CallDriver for CallAdapter<'_> {
                 Ok(())
             }
             (Servant::Function(name), _) => {
-                self.driver.functions.run(name, request.payload, request.reply_to, self.driver)
+                let key = None;
+                self.driver.functions.run(
+                    name,
+                    request.payload,
+                    (request.reply_to, key),
+                    self.driver,
+                )
             }
         }
+    }
+
+    fn serve_in_order(&mut self, request: Request, key: JobKey) -> Result<(), Failure> {
+        let name = match &request.servant {
+            Servant::Function(name) if !name.is_reserved() => name,
+            _ => return self.serve(request),
+        };
+        self.driver.machine.observe(NodeActivity::Request(&request));
+        self.driver.functions.run(name, request.payload, (request.reply_to, Some(key)), self.driver)
     }
 
     #[inline]
@@ -176,8 +191,18 @@ impl CallDriver for CallAdapter<'_> {
         }
     }
 
-    fn on_late_refusal(&mut self, peer: NodeId) {
-        self.driver.on_cast_refused(peer);
+    fn on_late_cast_failure(&mut self, peer: NodeId, failure: Failure) {
+        let function = None;
+        self.driver.on_cast_failed(peer, function, &CallError::Failed(failure));
+    }
+
+    fn channel_of(&self, connection: ConnectionId) -> ChannelId {
+        let lane = self.published(|it| it.connections.get(connection)?.lane());
+        lane.map_or(ChannelId::DEFAULT, |lane| lane.channel)
+    }
+
+    fn reads_ordering_keys(&self, peer: NodeId) -> bool {
+        self.published(|it| it.routes.reads_ordering_keys(peer))
     }
 
     fn ends_with_process(caller: &Caller) -> bool {

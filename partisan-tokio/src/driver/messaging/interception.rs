@@ -10,6 +10,7 @@ use partisan_proto::internals::wire::AppHeader;
 use partisan_proto::messaging::interposition::{
     Fate, Interposer, Interposers, Kind, Passage, Passing, Side,
 };
+use partisan_proto::types::{LossCause, LossLedger};
 use partisan_proto::wire::Frame;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -35,6 +36,7 @@ pub(crate) struct Interception {
     /// Needed since senders may run on threads outside of any runtime.
     runtime: Handle,
     started: tokio::time::Instant,
+    losses: LossLedger,
 }
 
 /// A permit to delay one message, and for how long.
@@ -44,7 +46,11 @@ pub(crate) struct Delay {
 }
 
 impl Interception {
-    pub(crate) fn new(max_delayed: usize, started: tokio::time::Instant) -> Self {
+    pub(crate) fn new(
+        max_delayed: usize,
+        started: tokio::time::Instant,
+        losses: &LossLedger,
+    ) -> Self {
         Self {
             active: AtomicBool::new(false),
             closed: AtomicBool::new(false),
@@ -53,6 +59,7 @@ impl Interception {
             refused: AtomicU64::new(0),
             runtime: Handle::current(),
             started,
+            losses: losses.clone(),
         }
     }
 
@@ -193,12 +200,15 @@ impl Interception {
         let passing = Passing { at, side, peer: lane.peer, channel: lane.channel, kind, payload };
         let mut interposers = self.interposers.lock();
         // Interposers are application code, so their panics must not crash the node.
-        catch_unwind(AssertUnwindSafe(|| interposers.judge(&passing))).unwrap_or_else(|_| {
-            let text = "an interposer panicked; the message passes as it is";
-            caught(|| tracing::error!(?side, ?kind, "{text}"));
-            self.refused.fetch_add(1, Ordering::Relaxed);
-            Fate::UNTOUCHED
-        })
+        let fate =
+            catch_unwind(AssertUnwindSafe(|| interposers.judge(&passing))).unwrap_or_else(|_| {
+                let text = "an interposer panicked; the message passes as it is";
+                caught(|| tracing::error!(?side, ?kind, "{text}"));
+                self.refused.fetch_add(1, Ordering::Relaxed);
+                Fate::UNTOUCHED
+            });
+        self.losses.record(LossCause::Injected, (fate == Fate::Dropped).into());
+        fate
     }
 
     /// Removes and drops all interposers, and accepts no more.

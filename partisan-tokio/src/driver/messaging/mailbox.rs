@@ -11,6 +11,7 @@ mod overview;
 mod runs;
 mod shrinking;
 mod signals;
+mod unhandled;
 
 pub(crate) use entry::{Entry, Taken};
 pub(crate) use flow::NodeFlow;
@@ -31,7 +32,7 @@ use partisan_proto::driver::mailbox::{Admission, Arrival};
 use partisan_proto::internals::driver::Usage;
 use partisan_proto::internals::mailbox::Offerers;
 use partisan_proto::internals::services::DirectDelivery;
-use partisan_proto::types::{Failure, HandlerId, ReadError, ReplyTo, Serial};
+use partisan_proto::types::{Failure, HandlerId, LossCause, ReadError, ReplyTo, Serial};
 use partisan_proto::wire::Destination;
 use partisan_proto::{ChannelId, NodeId, Signal};
 use serde::de::DeserializeOwned;
@@ -142,7 +143,11 @@ impl Mailbox {
 
 impl Drop for Mailbox {
     fn drop(&mut self) {
-        self.queue.give_back(mem::take(&mut self.prefetched));
+        // The inbox keeps its messages for its next receiver.
+        match self.name {
+            Some(_) => self.queue.on_receiver_dropped(&self.prefetched),
+            None => self.queue.give_back(mem::take(&mut self.prefetched)),
+        }
         if let Some(registry) = self.registry.upgrade() {
             registry.unregister(&self.queue, self.name.as_deref());
         }
@@ -168,6 +173,7 @@ pub(crate) struct MailboxQueue {
     backlog: AtomicUsize,
     /// Whether the mailbox has shrunk, and the receiver's own buffers have not yet.
     has_shrunk: AtomicBool,
+    is_of_library: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -184,6 +190,7 @@ struct State {
     admission: Admission,
     /// The receiver's waker, while it waits for an entry.
     receiver: Option<Waker>,
+    has_receiver: bool,
     /// Only a signal can unblock the receiver, so other entries do not wake it.
     waits_for_signal: bool,
     /// Whether a sender is waiting for capacity.
@@ -221,8 +228,20 @@ impl State {
     fn push(&mut self, bytes: usize, entry: Entry, mut flow: &NodeFlow) {
         if self.admission.add(bytes, &mut flow) {
             self.append(entry);
-        } else if self.admission.dropped() == 1 && !self.admission.is_closed() {
-            warn_of_unopened_inbox();
+        } else {
+            self.on_refused(entry, flow);
+        }
+    }
+
+    #[cold]
+    fn on_refused(&self, entry: Entry, flow: &NodeFlow) {
+        if self.admission.is_closed() {
+            flow.losses.record_payloads(LossCause::NoReceiver, entry.as_message());
+        } else if self.admission.dropped() == 1 {
+            tracing::warn!(
+                "the inbox is full and was never opened: messages are dropped until it is; \
+                 call `Node::inbox` and receive, or send to registered names"
+            );
         }
     }
 
@@ -236,14 +255,6 @@ impl State {
     fn releases_senders(&mut self) -> bool {
         self.admission.admits_local() && mem::take(&mut self.has_blocked_sender)
     }
-}
-
-#[cold]
-fn warn_of_unopened_inbox() {
-    tracing::warn!(
-        "the inbox is full and was never opened: messages are dropped until it is; \
-         call `Node::inbox` and receive, or send to registered names"
-    );
 }
 
 impl MailboxQueue {
@@ -268,6 +279,7 @@ impl MailboxQueue {
             in_runs: 0,
             admission,
             receiver: None,
+            has_receiver: true,
             waits_for_signal: false,
             has_blocked_sender: false,
             waiters: None,
@@ -285,6 +297,7 @@ impl MailboxQueue {
             prefetched_in_runs: AtomicUsize::new(0),
             backlog: AtomicUsize::new(0),
             has_shrunk: AtomicBool::new(false),
+            is_of_library: AtomicBool::new(false),
         }
     }
 
@@ -506,6 +519,7 @@ impl MailboxQueue {
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();
         state.admission.close(&mut &*self.flow);
+        self.drop_unhandled(&mut state);
         let receiver = state.receiver.take();
         drop(state);
         if let Some(receiver) = receiver {

@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use partisan_proto::driver::host::NameRefused;
@@ -14,7 +14,7 @@ use partisan_proto::internals::host::Directory;
 use partisan_proto::internals::services::{EventRun, RunMailboxes};
 use partisan_proto::processes::Offer;
 use partisan_proto::processes::overview::{self, Receiver};
-use partisan_proto::types::{Serial, Target};
+use partisan_proto::types::{LossCause, LossLedger, Serial, Target};
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
 use partisan_proto::{ChannelId, Incarnation, Instant, NodeId, ProcessName};
 
@@ -42,14 +42,12 @@ pub(crate) struct Mailboxes {
     pub(crate) directory: RwLock<Directory<Arc<MailboxQueue>>>,
     closed: AtomicBool,
     flow: Arc<NodeFlow>,
-    /// Counts messages for an unregistered name, or for a process that has exited.
-    pub(crate) undeliverable: AtomicU64,
 }
 
 impl Mailboxes {
-    pub(crate) fn new(config: &DriverConfig, birth: Incarnation) -> Self {
+    pub(crate) fn new(config: &DriverConfig, birth: Incarnation, losses: &LossLedger) -> Self {
         let max = config.mailbox();
-        let flow = Arc::new(NodeFlow::new(config.overflow_bytes));
+        let flow = Arc::new(NodeFlow::new(config.overflow_bytes, losses));
         let inbox = MailboxQueue::with_admission(None, Admission::inbox(max), Arc::clone(&flow));
         Self {
             max,
@@ -59,7 +57,6 @@ impl Mailboxes {
             directory: RwLock::new(Directory::new(birth)),
             closed: AtomicBool::new(false),
             flow,
-            undeliverable: AtomicU64::new(0),
         }
     }
 
@@ -90,9 +87,8 @@ impl Mailboxes {
         self.inbox.update(|inbox, flow| inbox.on_promises_kept(flow));
     }
 
-    /// How many messages were dropped because the inbox was never opened.
-    pub(crate) fn unopened(&self) -> u64 {
-        self.inbox.update(|inbox, _| inbox.dropped())
+    fn on_no_receiver(&self, destination: &Destination, payload: &[u8]) {
+        self.flow.losses.record_message(LossCause::NoReceiver, destination, payload);
     }
 
     /// Opens the node's inbox, which has one receiver at a time.
@@ -201,8 +197,8 @@ impl Mailboxes {
                     }
                 }
                 None => {
+                    self.on_no_receiver(&next.destination, &next.payload);
                     arrived.pop_front();
-                    self.undeliverable.fetch_add(1, Ordering::Relaxed);
                 }
             }
         }
@@ -248,18 +244,17 @@ impl Mailboxes {
         &self,
         lane: PeerLane,
         destination: &Destination,
-        payload: Bytes,
+        mut payload: Bytes,
     ) -> Result<(), Arc<MailboxQueue>> {
         if let Some(mailbox) = self.find(destination) {
-            if mailbox.push_local(lane, payload).is_ok() {
-                return Ok(());
-            }
+            let Err(refused) = mailbox.push_local(lane, payload) else { return Ok(()) };
+            payload = refused;
             // Waiting on a closed mailbox returns immediately, so the sender would spin on retries.
             if !mailbox.update(|admission, _| admission.is_closed()) {
                 return Err(mailbox);
             }
         }
-        self.undeliverable.fetch_add(1, Ordering::Relaxed);
+        self.on_no_receiver(destination, &payload);
         Ok(())
     }
 
@@ -290,7 +285,7 @@ impl Mailboxes {
         if let Some(mailbox) = &mailbox {
             mailbox.push_admitted(lane, relayed, arrived.payload);
         } else {
-            self.undeliverable.fetch_add(1, Ordering::Relaxed);
+            self.on_no_receiver(&arrived.destination, &arrived.payload);
         }
         mailbox.is_some()
     }
@@ -349,10 +344,8 @@ impl RunMailboxes for Locked<'_> {
     }
 
     fn add(&self, process: Serial, from: (NodeId, ChannelId), run: EventRun) {
-        let count = run.load().messages;
-        if !self.of_process(process).is_some_and(|mailbox| mailbox.push_events(from, run)) {
-            self.all.undeliverable.fetch_add(count as u64, Ordering::Relaxed);
-        }
+        // A subscriber that has exited misses nothing.
+        _ = self.of_process(process).map(|mailbox| mailbox.push_events(from, run));
     }
 }
 
@@ -385,7 +378,7 @@ mod tests {
             mailbox_bytes: bytes,
             ..DriverConfig::default()
         };
-        Arc::new(Mailboxes::new(&config, Incarnation(1)))
+        Arc::new(Mailboxes::new(&config, Incarnation(1), &LossLedger::default()))
     }
 
     fn lane() -> PeerLane {
@@ -416,7 +409,7 @@ mod tests {
 
         assert_eq!(received(&mut inbox), ["1", "5"]);
         assert_eq!(received(&mut named), ["2", "4"]);
-        assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
+        assert_eq!(all.flow.losses.count(LossCause::NoReceiver), 1);
     }
 
     #[test]
@@ -492,7 +485,7 @@ mod tests {
         waiting.await.unwrap();
 
         all.deliver(lane(), &mut batch, Instant::default).unwrap();
-        assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
+        assert_eq!(all.flow.losses.count(LossCause::NoReceiver), 1);
     }
 
     #[test]
@@ -500,12 +493,12 @@ mod tests {
         let all = mailboxes(10, 1000);
         let serial = Serial(1);
         let queue = Arc::new(MailboxQueue::new(Some(serial), all.limits(), Arc::default()));
-        all.directory.write().add(serial, Arc::clone(&queue), None, None).unwrap();
+        all.directory.write().add(serial, Arc::clone(&queue), None, None, false).unwrap();
         queue.close();
 
         let process = Destination::Process(ProcessAt { birth: all.birth(), serial });
         all.deliver_local(lane(), &process, Bytes::new()).unwrap();
-        assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
+        assert_eq!(all.flow.losses.count(LossCause::NoReceiver), 1);
     }
 
     #[tokio::test]

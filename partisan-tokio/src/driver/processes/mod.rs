@@ -1,6 +1,7 @@
 //! The tasks of processes, and what the event loop does for them.
 
 pub(crate) mod canceled_spawns;
+pub(crate) mod flush;
 pub(crate) mod operations;
 pub(crate) mod order;
 pub(crate) mod registry;

@@ -5,6 +5,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use partisan_proto::driver::built_in::{Release, RemoteSpawn};
 use partisan_proto::interface::{ProcessAct, SpawnOptions};
 use partisan_proto::internals::host::caught;
@@ -33,7 +34,8 @@ pub(crate) struct ProcessEntry {
     /// `None` for a process without a task.
     task: Option<AbortHandle>,
     /// The task of a remotely spawned process, until the requesting node allows it to start.
-    held: Option<Box<(Task, RemoteSpawn)>>,
+    /// The lock only lets the core look at the entries.
+    held: Option<Box<(Mutex<Task>, RemoteSpawn)>>,
 }
 
 /// The task of a supervised child. An abort takes effect only when its thread next yields, so the
@@ -229,7 +231,9 @@ impl EventLoop {
 
                 // A held process starts only when a signal from its spawner releases it.
                 match self.processes.entries.get_mut(&process) {
-                    Some(entry) if spawn.is_held() => entry.held = Some(Box::new((task, spawn))),
+                    Some(entry) if spawn.is_held() => {
+                        entry.held = Some(Box::new((Mutex::new(task), spawn)))
+                    }
                     _ => self.run_process(process, task),
                 }
             }
@@ -253,7 +257,8 @@ impl EventLoop {
         if process != Serial::NODE {
             let mailbox = Arc::clone(&state.mailbox);
             let directory = &self.driver.mailboxes.directory;
-            let added = directory.write().add(process, mailbox, name, supervisor);
+            let is_of_library = mailbox.is_of_library();
+            let added = directory.write().add(process, mailbox, name, supervisor, is_of_library);
             if let Some(name) = name {
                 added.map_err(|refused| name_error(name.as_str(), refused))?;
                 self.driver.machine.observe(NodeActivity::Named(name, Some(process)));
@@ -359,7 +364,7 @@ impl EventLoop {
                 self.feedback.extend(events);
                 if let Some(held) = entry.held.take() {
                     let (task, _) = *held;
-                    self.run_process(process, task);
+                    self.run_process(process, task.into_inner());
                 }
             }
             Some(Release::End(reason)) => self.end_held(process, reason),

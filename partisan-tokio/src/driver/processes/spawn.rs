@@ -180,7 +180,7 @@ pub(crate) async fn catch_panic<T>(future: impl Future<Output = T>) -> Result<T,
     poll_fn(|cx| poll_caught(future.as_mut(), cx)).await
 }
 
-fn poll_caught<T>(
+pub(crate) fn poll_caught<T>(
     future: Pin<&mut (impl Future<Output = T> + ?Sized)>,
     cx: &mut Context<'_>,
 ) -> Poll<Result<T, String>> {

@@ -9,6 +9,7 @@ use partisan_proto::types::Serial;
 use partisan_proto::{CommandError, ProcessId, Signal};
 use tokio::sync::oneshot;
 
+use super::flush::Flush;
 use crate::driver::messaging::mailbox::{MailboxQueue, NodeFlow};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
@@ -24,7 +25,7 @@ pub(crate) struct ProcessState {
     pub(crate) id: ProcessId,
     pub(crate) mailbox: Arc<MailboxQueue>,
     numbers: AtomicU64,
-    /// Mirrors whether `expected` is an error, so that each call can check it without the lock.
+    /// Set at the latest when `expected` becomes an error, so that each call can check it without the lock.
     is_gone: AtomicBool,
     /// Set for an actor.
     kind: OnceLock<ProcessKind>,
@@ -34,6 +35,7 @@ pub(crate) struct ProcessState {
     must_end: AtomicBool,
     /// The number of the actor's running handler plus one, or zero if none runs.
     running_handler: AtomicU64,
+    pub(crate) flush: Flush,
     expected: Mutex<Result<HashMap<u64, Expected, BuildIdHasher>, Gone>>,
 }
 
@@ -79,6 +81,7 @@ impl ProcessState {
             workload: Default::default(),
             must_end: AtomicBool::new(false),
             running_handler: AtomicU64::new(0),
+            flush: Flush::default(),
             expected: Mutex::new(Ok(HashMap::default())),
         }
     }
@@ -137,6 +140,11 @@ impl ProcessState {
     pub(crate) fn end_if_actor(&self) -> bool {
         self.must_end.store(true, Ordering::Release);
         self.kind() != ProcessKind::Task
+    }
+
+    /// Whether the exit of an actor must wait for its buffered output. If not, it performs no further effect.
+    pub(crate) fn defer_exit(&self) -> bool {
+        self.flush.defer_exit(|| self.is_gone.store(true, Ordering::Release))
     }
 
     #[inline]
@@ -203,6 +211,9 @@ impl ProcessState {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
+        if let Signal::FlushAndExit(reason) = signal {
+            return self.flush.request(reason);
+        }
         // Hold the lock until the signal is in the mailbox, or a concurrent `forget` could miss it.
         let mut expected = self.expected.lock();
         let Ok(known) = expected.as_mut() else { return };

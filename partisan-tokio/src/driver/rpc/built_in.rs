@@ -30,11 +30,11 @@ impl EventLoop {
             Ok(Served::Overview) => {
                 let driver = &self.driver;
                 let function = overview_of(driver, &name);
-                driver.functions.start(&name, (function, None), payload, reply_to, driver)
+                driver.functions.start(&name, (function, None), payload, (reply_to, None), driver)
             }
             // The core does not know the name, but the driver registers reserved functions too.
             Err(Failure::NoFunction) => {
-                self.driver.functions.run(&name, payload, reply_to, &self.driver)
+                self.driver.functions.run(&name, payload, (reply_to, None), &self.driver)
             }
             Err(failure) => Err(failure),
         };

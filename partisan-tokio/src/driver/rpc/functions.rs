@@ -12,11 +12,13 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use partisan_proto::driver::call::ServerKind;
 use partisan_proto::internals::call::{
-    CastAdmission, FunctionLimit, FunctionPermit, SharedCallers,
+    CastAdmission, FunctionLimit, FunctionPermit, JobKey, JobOrder, SharedCallers,
 };
 use partisan_proto::internals::host::{catch_as_failure, catch_panic};
 use partisan_proto::internals::types::{NotWritten, without_trailer};
-use partisan_proto::types::{Failure, MAX_REASON, ReasonBytes, ReplyTo, write_checked};
+use partisan_proto::types::{
+    Failure, LossCause, LossLedger, MAX_REASON, ReasonBytes, ReplyTo, write_checked,
+};
 use partisan_proto::{ExitReason, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -57,7 +59,10 @@ pub(crate) struct Functions {
     /// The same for the library's functions. A shutdown does not wait for those, because one may stall on a disk.
     /// Closed when the node has stopped.
     reserved_limit: Mutex<FunctionLimit<Invocation>>,
+    /// Locked after `limit`.
+    order: Mutex<JobOrder<Job>>,
     refusals: Mutex<LogLimit>,
+    losses: LossLedger,
     runners: Runners,
     /// Whether remote and local calls to application functions are allowed. Shutdown clears both.
     allows_remote: AtomicBool,
@@ -71,13 +76,15 @@ impl fmt::Debug for Functions {
 }
 
 impl Functions {
-    pub(crate) fn new(max_running: usize) -> Self {
+    pub(crate) fn new(max_running: usize, losses: LossLedger) -> Self {
         Self {
             functions: Mutex::default(),
             factories: Mutex::default(),
             limit: Mutex::new(FunctionLimit::new(max_running)),
             reserved_limit: Mutex::new(FunctionLimit::new(max_running)),
+            order: Mutex::default(),
             refusals: Mutex::default(),
+            losses,
             runners: Runners::new(),
             allows_remote: AtomicBool::new(true),
             allows_local: AtomicBool::new(true),
@@ -122,7 +129,7 @@ impl Functions {
         &self,
         name: &ProcessName,
         payload: Bytes,
-        reply_to: ReplyTo,
+        (reply_to, key): (ReplyTo, Option<JobKey>),
         driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
         let mut functions = self.functions.lock();
@@ -140,7 +147,7 @@ impl Functions {
 
         let function = (Arc::clone(function), *kind);
         drop(functions);
-        self.start(name, function, payload, reply_to, driver)
+        self.start(name, function, payload, (reply_to, key), driver)
     }
 
     /// As [`Functions::run`], for a function that is not registered.
@@ -150,12 +157,12 @@ impl Functions {
         name: &ProcessName,
         (function, kind): (Function, Option<KindId>),
         payload: Bytes,
-        reply_to: ReplyTo,
+        (reply_to, key): (ReplyTo, Option<JobKey>),
         driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
         let length = payload.len();
         let origin = Origin::Request(reply_to);
-        let invocation = Invocation { name: name.clone(), function, kind, payload, origin };
+        let invocation = Invocation { name: name.clone(), function, kind, payload, origin, key };
         let is_reserved = name.is_reserved();
         if reply_to.request.is_cast() && !is_reserved {
             return self.start_cast(invocation, reply_to, driver);
@@ -163,7 +170,7 @@ impl Functions {
 
         let permit = self.limit_of(is_reserved).lock().admit_call(length);
         let permit = permit.ok_or(Failure::Overloaded)?;
-        self.runners.run(Job { invocation, permit, driver: Arc::clone(driver) });
+        self.begin(self.in_order(invocation, permit, driver));
         Ok(())
     }
 
@@ -179,9 +186,7 @@ impl Functions {
         };
         let admission = self.limit.lock().admit_cast(invocation.payload.len(), queued);
         match admission {
-            CastAdmission::Run(permit) => {
-                self.runners.run(Job { invocation, permit, driver: Arc::clone(driver) });
-            }
+            CastAdmission::Run(permit) => self.begin(self.in_order(invocation, permit, driver)),
             CastAdmission::Queued => driver.reply_now(reply_to, Ok(Bytes::new())),
             CastAdmission::Refused => {
                 let function = &invocation.name;
@@ -195,14 +200,44 @@ impl Functions {
         Ok(())
     }
 
+    /// Creates the job of an invocation. Returns it unless it must wait for an earlier one with its ordering key.
+    #[inline]
+    fn in_order(
+        &self,
+        invocation: Invocation,
+        permit: FunctionPermit,
+        driver: &Arc<Driver>,
+    ) -> Option<Job> {
+        let job = Job { invocation, permit, driver: Arc::clone(driver) };
+        match job.invocation.key {
+            Some(key) => self.order.lock().admit(key, job),
+            None => Some(job),
+        }
+    }
+
+    #[inline]
+    fn begin(&self, job: Option<Job>) {
+        if let Some(job) = job {
+            self.runners.run(job);
+        }
+    }
+
+    /// Begins the next job with this key, because the last one has reached its first await, or has ended.
+    pub(super) fn on_begun(&self, key: JobKey) {
+        let next = self.order.lock().on_begun(key);
+        self.begin(next);
+    }
+
     /// Releases the permit of a function that has ended, and starts the queued casts that now fit.
     #[inline]
     pub(super) fn on_ended(&self, is_reserved: bool, permit: FunctionPermit, driver: &Arc<Driver>) {
         let mut limit = self.limit_of(is_reserved).lock();
         limit.release(permit);
         while let Some((invocation, permit)) = limit.next_cast() {
+            // Race: without the lock, another thread could start the next cast with this key first.
+            let job = self.in_order(invocation, permit, driver);
             drop(limit);
-            self.runners.run(Job { invocation, permit, driver: Arc::clone(driver) });
+            self.begin(job);
             limit = self.limit_of(is_reserved).lock();
         }
     }
@@ -230,8 +265,12 @@ impl Functions {
     /// Drops the queued casts, and starts no more functions of the application.
     pub(crate) fn drop_queued_casts(&self) {
         let casts = self.limit.lock().close();
-        // Dropped after the lock is released, since this may run code of the application.
-        drop(casts);
+        let jobs = self.order.lock().take_all();
+        // Dropped after the locks are released, since this may run code of the application. The others have no reply
+        // yet, so their senders learn of it.
+        let invocations = casts.chain(jobs.map(|job| job.invocation));
+        let answered = invocations.filter(|it| matches!(it.origin, Origin::Queue(_))).count();
+        self.losses.record(LossCause::Unhandled, answered as u64);
     }
 
     /// Aborts all functions, and waits up to `grace` for them to finish.
@@ -330,7 +369,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_application_cannot_replace_or_remove_a_library_function() {
-        let functions = Functions::new(1);
+        let functions = Functions::new(1, LossLedger::default());
         let name = "partisan.store";
         let function = typed(|()| async { Ok::<_, ()>(()) });
         functions.add_reserved(name.parse().unwrap(), Arc::clone(&function));
@@ -342,7 +381,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_while_decoding_a_spawn_argument_fails_only_that_call() {
-        let functions = Functions::new(1);
+        let functions = Functions::new(1, LossLedger::default());
         functions.add_factory("worker", Arc::new(|_| panic!("bad argument"))).unwrap();
         let failure = functions.code(&"worker".parse().unwrap(), &[]).err();
         assert_eq!(failure, Some(Failure::Exited(ExitReason::panicked("bad argument"))));

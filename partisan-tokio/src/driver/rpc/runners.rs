@@ -3,6 +3,7 @@
 //! A worker runs one function at a time, so a function that waits delays no other. Workers are
 //! reused, because spawning a task would account for a fifth of the instructions of a short call.
 
+use std::future::poll_fn;
 use std::mem;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::driver::call::ServerKind;
 use partisan_proto::interface::Server;
-use partisan_proto::internals::call::{FunctionPermit, Serving};
+use partisan_proto::internals::call::{FunctionPermit, JobKey, Serving};
 use partisan_proto::types::{CallError, Failure, ReplyTo, Serial, TraceParent};
 use partisan_proto::{ExitReason, ProcessName};
 use tokio::runtime::Handle;
@@ -24,6 +25,7 @@ use super::functions::Function;
 use crate::driver::Driver;
 use crate::driver::calls::handled::KindId;
 use crate::driver::calls::record_error;
+use crate::driver::processes::spawn::poll_caught;
 use crate::driver::processes::{Sender, catch_panic, end_tasks};
 use crate::io::TaskKind;
 use crate::types::panics::{Contained, caught, in_span};
@@ -54,6 +56,7 @@ pub(crate) struct Invocation {
     pub(crate) kind: Option<KindId>,
     pub(crate) payload: Bytes,
     pub(crate) origin: Origin,
+    pub(crate) key: Option<JobKey>,
 }
 
 #[derive(Clone, Copy)]
@@ -136,8 +139,17 @@ impl Job {
     async fn run(self, sender: &Sender) {
         let Self { invocation, permit, driver } = self;
         let is_reserved = invocation.name.is_reserved();
+        let mut key = invocation.key;
+        let mut running = pin!(invocation.run(sender, &driver));
         // Even the reply can run code of the application, whose panic must not leak the permit.
-        _ = catch_panic(pin!(invocation.run(sender, &driver))).await;
+        _ = poll_fn(|task| {
+            let polled = poll_caught(running.as_mut(), task);
+            if let Some(key) = key.take() {
+                driver.functions.on_begun(key);
+            }
+            polled
+        })
+        .await;
         // This worker is not idle yet, so it cannot start a queued cast ahead of earlier ones.
         driver.functions.on_ended(is_reserved, permit, &driver);
     }
@@ -145,7 +157,7 @@ impl Job {
 
 impl Invocation {
     async fn run(self, sender: &Sender, driver: &Arc<Driver>) {
-        let Self { name, function, kind, payload, origin } = self;
+        let Self { name, function, kind, payload, origin, .. } = self;
         let serving = Serving::new(ServerKind::Function, false);
         let (request, trace) = match origin {
             Origin::Request(request) => match driver.begins(request, Serial::NODE, serving) {

@@ -45,13 +45,14 @@ type Step = Box<dyn FnOnce(&mut ActorContext<'_>, Option<Input>) + Send>;
 pub(super) struct Scripted {
     handler: Handler,
     is_full: Arc<dyn Fn() -> bool + Send + Sync>,
+    is_of_library: bool,
 }
 
 impl Scripted {
     pub(super) fn new(
         handler: impl FnMut(&mut ActorContext<'_>, Option<Input>) + Send + 'static,
     ) -> Self {
-        Self { handler: Box::new(handler), is_full: Arc::new(|| false) }
+        Self { handler: Box::new(handler), is_full: Arc::new(|| false), is_of_library: false }
     }
 
     pub(super) fn on_input(
@@ -63,6 +64,11 @@ impl Scripted {
     /// Makes the actor accept no messages or requests while a condition holds.
     pub(super) fn full_while(self, is_full: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self { is_full: Arc::new(is_full), ..self }
+    }
+
+    /// Lets the actor take the name of one of the library's servers.
+    pub(super) fn of_library(self) -> Self {
+        Self { is_of_library: true, ..self }
     }
 }
 
@@ -77,6 +83,10 @@ impl Actor for Scripted {
 
     fn is_full(&self) -> bool {
         (self.is_full)()
+    }
+
+    fn is_of_library(&self) -> bool {
+        self.is_of_library
     }
 }
 

@@ -4,7 +4,7 @@ use super::source::Source;
 use super::{Complaints, ban, check};
 
 /// The files and folders that may use a lock or an atomic. ARCHITECTURE.md lists their types.
-const WITH_SHARED_STATE: [&str; 17] = [
+const WITH_SHARED_STATE: [&str; 18] = [
     "endpoint/handles.rs",
     "endpoint/turn.rs",
     "services/client/leases.rs",
@@ -20,6 +20,7 @@ const WITH_SHARED_STATE: [&str; 17] = [
     "processes/call/counters.rs",
     "processes/process/host_status.rs",
     "types/log/names.rs",
+    "types/losses.rs",
     "types/rtt.rs",
     "types/sync/",
 ];

@@ -101,7 +101,6 @@ fn full_mailboxes_pause_only_their_own_senders() {
     Sweep::new(0..3).run(async |simulation| -> Outcome {
         let mut config = Config::default();
         config.delivery.max_outstanding_bytes = 1 << 20;
-        config.delivery.expire_after = 600 * SECOND;
         let cluster = cluster_with(&simulation, 2, config).await?;
         let (sender, receiver) = (cluster.node(0), cluster.node(1));
         let to = |name: &str, size| SendReliable {

@@ -8,7 +8,7 @@ use crate::messaging::broadcast::log::{Loss, Overflow};
 use crate::messaging::broadcast::repair::{Decision, send_holdings};
 use crate::messaging::broadcast::run::numbers_in;
 use crate::types::log::debug;
-use crate::types::{HandlerId, Instance, MessageId, NodeId};
+use crate::types::{HandlerId, Instance, LossCause, MessageId, NodeId};
 use crate::wire::{
     AgeMessage, FetchMessage, FlowStatus, Graft, Holdings, PlumtreeMessage, Progress, Range,
     StatusKind, TreeId, Wanted,
@@ -308,7 +308,7 @@ impl Engine {
             self.exchanges.repair_stores(cx, &self.log, self.trees.shared(), handler);
         }
         for &(origin, count) in missed {
-            cx.counters.missed = cx.counters.missed.saturating_add(count);
+            cx.losses.record(LossCause::BroadcastMissed, count);
             cx.notify(Notification::BroadcastsMissed { origin, count });
         }
     }

@@ -82,7 +82,7 @@ pub(super) fn assert_nothing_is_lost(net: &mut Net, ids: &[MessageId]) {
     for node in net.all() {
         let counters = net.peers[node].broadcasts.counters();
         assert_eq!(
-            (lacking(net, node, ids), counters.missed, counters.skipped),
+            (lacking(net, node, ids), net.missed(node), counters.skipped),
             (0, 0, 0),
             "{node}"
         );

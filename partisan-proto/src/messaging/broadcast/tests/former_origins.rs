@@ -42,7 +42,7 @@ fn count_listed(net: &mut Net, a: usize, b: usize) -> usize {
 }
 
 fn missed(net: &Net, node: usize) -> usize {
-    net.peers[node].broadcasts.counters().missed as usize
+    net.missed(node) as usize
 }
 
 #[test]

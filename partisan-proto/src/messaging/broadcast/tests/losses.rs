@@ -148,7 +148,7 @@ fn a_long_lost_tail_is_reported_to_the_nodes_behind_the_one_that_lost_it() {
         lose_messages_of_first_node(&mut net, earlier);
         net.advance(Duration::from_secs(10));
 
-        let missed = Vec::from_iter(net.peers.iter().map(|it| it.broadcasts.counters().missed));
+        let missed = Vec::from_iter((0..net.peers.len()).map(|node| net.missed(node)));
         assert_eq!(missed[1..], [LOST; 11], "after {earlier} earlier messages");
     }
 }
@@ -169,7 +169,7 @@ fn the_messages_around_a_hole_in_a_cache_are_not_reported() {
     net.advance(Duration::from_secs(10));
 
     let counters = net.peers[2].broadcasts.counters();
-    assert_eq!((counters.delivered, counters.missed), (101, LOST));
+    assert_eq!((counters.delivered, net.missed(2)), (101, LOST));
 }
 
 const LOST: u64 = 1_000;

@@ -371,6 +371,11 @@ impl Net {
         assert!(engine.trees.count_own() <= config.max_own_trees, "too many trees");
     }
 
+    /// How many broadcasts a node has missed.
+    pub(super) fn missed(&self, node: usize) -> u64 {
+        self.nodes[node].losses.count(crate::types::LossCause::BroadcastMissed)
+    }
+
     /// The sums over all nodes of the counters listed here. All others are zero.
     pub(super) fn counters(&self) -> BroadcastCounters {
         let mut sum = BroadcastCounters::default();

@@ -202,7 +202,7 @@ fn a_node_that_receives_too_slowly_is_notified_of_its_losses() {
         missed.sum::<u64>()
     };
     assert_eq!(net.peers.iter().map(missed).collect::<Vec<_>>(), [0, 0, 0, 6]);
-    assert_eq!(net.peers[3].broadcasts.counters().missed, 6);
+    assert_eq!(net.missed(3), 6);
 }
 
 /// Node 3 requests a large message, and the frame with it does not arrive.

@@ -380,7 +380,7 @@ fn a_poison_message_is_reported_as_missed_while_the_store_merges_others() {
     }
 
     let counters = net.peers[1].broadcasts.counters();
-    assert_eq!((counters.delivered, counters.missed), (200, 1));
+    assert_eq!((counters.delivered, net.missed(1)), (200, 1));
     assert!((8..40).contains(&attempts), "{attempts}");
 }
 
@@ -420,5 +420,5 @@ fn a_gap_before_a_message_that_all_stores_have_is_reported_everywhere() {
     net.disconnect(0, 1);
     stores.serve(&mut net, 10_000);
 
-    assert_eq!([1, 2].map(|node| net.peers[node].broadcasts.counters().missed), [1, 1]);
+    assert_eq!([1, 2].map(|node| net.missed(node)), [1, 1]);
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::interface::Environment;
 use crate::interface::testing::{id, instance};
 use crate::interface::{Lane, Parcel, Send, Transport};
-use crate::types::{ConnectionId, Member, NodeSpec};
+use crate::types::{ConnectionId, LossCause, Member, NodeSpec};
 use crate::wire::Frame;
 
 const MESSAGES: u64 = 200;
@@ -161,7 +161,7 @@ fn an_expiry_does_not_retry_the_backlog() {
         deliveries.on_timer(&mut node.context(), &mut lanes, timer);
     }
 
-    assert_eq!((deliveries.counters().expired, lanes.attempts), (MESSAGES, 0));
+    assert_eq!((node.context().losses.count(LossCause::Expired), lanes.attempts), (MESSAGES, 0));
 }
 
 #[test]

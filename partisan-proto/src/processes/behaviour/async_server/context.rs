@@ -18,6 +18,7 @@ use super::super::{AnswerError, Pending, Protocol, ServerRef, TimeOfDay};
 use super::timers::{Due, Timers};
 use crate::interface::Signal;
 use crate::processes::ActorContext;
+use crate::processes::behaviour::Info;
 use crate::types::ordered::OrderedMap;
 use crate::types::{CallError, Duration, ExitReason, Failure, Instant, ProcessId, Target};
 
@@ -342,6 +343,12 @@ impl AsyncContext {
     /// returns. Actions run in FIFO order.
     pub fn act(&self, act: impl FnOnce(&mut ActorContext<'_>) + Send + 'static) {
         self.queue(move |cx, _| act(cx));
+    }
+
+    /// Drops an input for which the server has no code: see [`ActorContext::unexpected`].
+    pub fn unexpected(&self, info: &Info) {
+        let info = info.clone();
+        self.act(move |cx| cx.unexpected(&info));
     }
 
     /// Like [`AsyncContext::act`], for an action that needs this context. A clone in the action would be a cycle.

@@ -61,7 +61,7 @@ use core::error::Error;
 use core::fmt;
 use core::future::Future;
 
-use super::{Behaviour, Info, Protocol, Report};
+use super::{Behaviour, Info, Protocol};
 use crate::types::ExitReason;
 
 /// A server with async handlers. See the [module](self) for an example.
@@ -117,11 +117,10 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
     }
 
     /// Handles any other input: a plain message, or a signal that the server asked for and did not
-    /// await (`handle_info/2`). By default it is only reported
-    /// ([`Report::Unexpected`](super::Report)).
+    /// await (`handle_info/2`). A cast that does not decode comes here too. By default, it calls
+    /// [`AsyncContext::unexpected`].
     fn handle_info(&mut self, info: Info, cx: &AsyncContext) -> impl Future<Output = ()> + Send {
-        let report = Report::unexpected(&info);
-        cx.act(move |cx| cx.report(report));
+        cx.unexpected(&info);
         core::future::ready(())
     }
 

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::interface::Signal;
 use crate::processes::ActorContext;
+use crate::processes::Effect;
 use crate::processes::behaviour::{
     Beginning, Caller, Engine, Flow, Info, Report, Started, envelope,
 };
@@ -153,7 +154,7 @@ impl<B: Bus> EventEngine<B> {
         caller: CallerOf<B>,
     ) -> Option<Owner> {
         let process = caller.process();
-        supervised.then(|| Owner { process, monitor: cx.monitor(process) })
+        supervised.then(|| Owner { process, monitor: cx.monitor_in_session(process) })
     }
 
     fn query(
@@ -291,10 +292,21 @@ impl<B: Bus> Engine for EventEngine<B> {
             self.remove(cx, place, Leaving::OwnerEnded(reason.clone()));
             return ControlFlow::Continue(());
         }
-        let notification =
-            B::event_of(&info, cx).map_or(Notification::Info(info), Notification::Event);
-        self.begin_round(notification, None);
-        self.finish_round(cx)
+        if let Some(event) = B::event_of(&info, cx) {
+            self.begin_round(Notification::Event(event), None);
+            return self.finish_round(cx);
+        }
+
+        // The input is dropped if each handler reports it as unexpected.
+        let handlers = self.handlers.iter().count();
+        let mark = cx.mark();
+        self.begin_round(Notification::Info(info.clone()), None);
+        let flow = self.finish_round(cx);
+        let is_unexpected = |effect: &&Effect| matches!(effect, Effect::Report(it) if matches!(**it, Report::Unexpected { .. }));
+        if handlers > 0 && cx.effects_since(mark).iter().filter(is_unexpected).count() == handlers {
+            cx.drop_info(&info);
+        }
+        flow
     }
 
     /// Removes the handler that panicked. The other handlers still receive the event.

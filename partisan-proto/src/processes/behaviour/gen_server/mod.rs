@@ -67,7 +67,7 @@ use core::fmt;
 
 use bytes::Bytes;
 
-use super::{Behaviour, Caller, Info, Protocol, Report, Started};
+use super::{Behaviour, Caller, Info, Protocol, Started};
 use crate::processes::ActorContext;
 use crate::processes::overview::Overview;
 use crate::types::{Duration, ExitReason, Instant, ReplyTo};
@@ -106,9 +106,9 @@ pub trait GenServer: Protocol + fmt::Debug + Send + Sized {
     fn handle_cast(&mut self, cast: Self::Cast, cx: &mut ActorContext<'_>) -> Next<Self>;
 
     /// Handles any other input: a plain message, or a signal that the server asked for
-    /// (`handle_info/2`). By default it is only reported ([`Report::Unexpected`](super::Report)).
+    /// (`handle_info/2`). A cast that does not decode comes here too. By default, it calls [`ActorContext::unexpected`].
     fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
-        cx.report(Report::unexpected(&info));
+        cx.unexpected(&info);
         Next::Wait
     }
 

@@ -150,7 +150,13 @@ impl<E: Engine> Behaviour<E> {
             {
                 return cx.refuse_request(*reply_to, Failure::Overloaded);
             }
-            Input::Message { .. } | Input::Request { .. } => self.statistics.held += 1,
+            Input::Request { .. } => self.statistics.held += 1,
+            Input::Message { .. } => {
+                self.statistics.held += 1;
+                if self.losses.is_none() {
+                    self.losses.clone_from(cx.losses);
+                }
+            }
             Input::Signal(_) => {
                 self.holds_parent_exit |= self.parent_exit_reason(cx, &input).is_some();
             }

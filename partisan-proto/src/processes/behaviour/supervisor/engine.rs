@@ -570,7 +570,7 @@ impl SupervisorEngine {
         // its exit, which a driver reports for a task only after it has dropped it. The process may
         // have removed its link, so monitor it.
         cx.exit(process, ExitReason::Kill);
-        let monitor = cx.monitor(process);
+        let monitor = cx.monitor_in_session(process);
         self.set_awaited(Awaited::Failure { key, process, monitor, error });
     }
 
@@ -666,7 +666,10 @@ impl Engine for SupervisorEngine {
     fn info(&mut self, cx: &mut ActorContext<'_>, info: Info) -> Flow {
         match info {
             Info::Signal(signal) => self.on_signal(cx, signal),
-            Info::Message { .. } => ControlFlow::Continue(()),
+            Info::Message { .. } => {
+                cx.drop_info(&info);
+                ControlFlow::Continue(())
+            }
         }
     }
 

@@ -38,7 +38,7 @@ impl SupervisorEngine {
         if left.is_zero() {
             return false;
         }
-        let monitor = cx.monitor(holder);
+        let monitor = cx.monitor_in_session(holder);
         let timer = cx.send_after(left, cx.me(), envelope::timer());
         self.set_awaited(Awaited::Name { key, monitor, timer });
         true

@@ -6,7 +6,7 @@
 //! two instances of a child may run for a while. Only a lease prevents that.
 //!
 //! A child from a remote spawn has no host. It is spawned suspended, and runs only once the owner has
-//! linked to it, so that link stops it instead.
+//! linked to it, so that link stops it instead. Like the monitors, it lasts as long as the session.
 
 use alloc::collections::VecDeque;
 use alloc::string::{String, ToString};
@@ -113,7 +113,7 @@ impl Place {
     /// Begins to watch the child that this place has started.
     fn adopt(&self, cx: &mut ActorContext<'_>, process: ProcessId) {
         if self.is_spawn() {
-            cx.link(process);
+            cx.link_to_remote_child(process);
             cx.exit(process, ExitReason::Normal);
         } else {
             cx.monitor_in_session(process);

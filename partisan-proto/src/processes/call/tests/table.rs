@@ -55,7 +55,7 @@ impl CallDriver for &mut Recorder {
         self.outcomes.push((caller, outcome));
     }
 
-    fn on_late_refusal(&mut self, peer: NodeId) {
+    fn on_late_cast_failure(&mut self, peer: NodeId, _: Failure) {
         self.late_refusals.push(peer);
     }
 

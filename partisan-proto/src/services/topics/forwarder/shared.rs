@@ -63,6 +63,10 @@ impl DirectDelivery for State {
 }
 
 impl Actor for SharedForwarder {
+    fn is_of_library(&self) -> bool {
+        true
+    }
+
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         self.state.0.lock().start(cx);
     }

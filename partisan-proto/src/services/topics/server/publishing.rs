@@ -21,7 +21,7 @@ use crate::services::topics::{
     CopyWay, Dispatch, Draft, Publication, TopicName, TopicRefusal, TopicReply, WaitingCopy,
     WhenFull, record,
 };
-use crate::types::ordered::OrderedMap;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::rtt::Rtt;
 use crate::types::{ChannelId, CommandError, Instant, NodeId, ProcessId};
 use crate::wire::Destination;
@@ -37,8 +37,8 @@ impl TopicServer {
     /// it gave up, and only then begins the next publication of this topic. Subscribers are told of a copy
     /// that it did not send.
     ///
-    /// It then does the same with [`TopicServer::dispatch_to_pattern`], while there is a [`Draft::next_pattern`].
-    /// The publishers of a pattern must take turns on each channel, whatever their topics.
+    /// It does the same with [`TopicServer::dispatch_to_pattern`] for each of the [`Draft::patterns`], without
+    /// waiting for the topic or another pattern. The publishers of a pattern must take turns on each channel, whatever their topics.
     #[inline]
     #[doc(hidden)]
     pub fn begin_publication(
@@ -51,7 +51,7 @@ impl TopicServer {
         self.is_ready.then(|| self.audiences.begin(topic, channel, draft))
     }
 
-    /// Numbers the copies for [`Draft::next_pattern`]. `None` if the server has stopped meanwhile. The
+    /// Numbers the copies for one of the [`Draft::patterns`]. `None` if the server has stopped meanwhile. The
     /// publication must then fail.
     #[inline]
     #[doc(hidden)]
@@ -59,10 +59,11 @@ impl TopicServer {
         &mut self,
         channel: ChannelId,
         draft: &mut Draft,
+        position: usize,
     ) -> Option<Dispatch> {
-        let (_, pattern) = draft.next_pattern().filter(|_| !self.has_said_goodbye)?;
+        let (pattern, ..) = draft.patterns.get(position).filter(|_| !self.has_said_goodbye)?;
         draft.delayed = self.delayed_copies(pattern);
-        self.audiences.begin_pattern(channel, draft)
+        self.audiences.begin_pattern(channel, draft, position)
     }
 
     /// Records that the copies for a topic or a pattern were sent or given up.
@@ -72,7 +73,7 @@ impl TopicServer {
         self.audiences.end(topic, dispatch);
     }
 
-    /// Gives up a publication that has a [`Draft::next_pattern`]. The remaining subscribers are told of it.
+    /// Gives up a publication that [has patterns left](Draft::has_patterns_left). The remaining subscribers are told of it.
     #[doc(hidden)]
     pub fn cancel_publication(&mut self, channel: ChannelId, draft: &mut Draft) {
         self.audiences.skip_patterns(channel, draft);
@@ -226,8 +227,10 @@ impl TopicServer {
         let waiting = self.queue.admit(publication, caller, backlog)?;
 
         for topic in iter::once(waiting.publication.topic.clone()).chain(patterns) {
-            if !self.try_publish(cx, &topic, &waiting.publication) {
-                self.queue.push(topic, &waiting);
+            if !self.try_publish(cx, &topic, &waiting.publication)
+                && self.queue.push(topic.clone(), &waiting)
+            {
+                self.publish_queued(cx, &topic);
             }
         }
         if !self.is_ready {
@@ -245,30 +248,33 @@ impl TopicServer {
         topic: &TopicName,
         publication: &Publication,
     ) -> bool {
-        let can_publish =
-            self.queue.waiting_for(topic) == 0 && self.poll_receivers(cx, topic, publication);
+        let can_publish = self.queue.waiting_for(topic) == 0
+            && self.poll_receivers(cx, topic, publication, |_| true).is_empty()
+            && self.is_ready;
         if can_publish {
-            self.publish(cx, topic, publication);
+            self.audiences.published += u64::from(!topic.is_pattern());
+            self.publish(cx, topic, publication, |_| true);
         }
         can_publish
     }
 
-    /// Whether the server may send a publication now.
+    /// The forwarders for which `is_due` holds, and that cannot be sent a publication now.
     fn poll_receivers(
         &mut self,
         cx: &ActorContext<'_>,
         topic: &TopicName,
         next: &Publication,
-    ) -> bool {
-        let mut can_publish = self.is_ready;
+        is_due: impl Fn(ProcessId) -> bool,
+    ) -> Vec<ProcessId> {
+        let mut blocked = Vec::new();
         let length = record::HEAD + next.event.len();
         // Poll every node without an early exit, so that their stall timeouts run concurrently.
-        for receiver in self.audiences.receivers(topic) {
+        for receiver in self.audiences.receivers(topic).iter().filter(|it| is_due(it.process())) {
             let Self { peers, discovery, buffers, .. } = self;
             if way_to(cx.now(), self.rtt, peers, discovery, buffers, receiver) == CopyWay::Later
                 && !self.can_buffer(cx.now(), receiver, length)
             {
-                can_publish = false;
+                blocked.push(receiver.process());
                 self.queue.needs_polling |= self.peers.get(&receiver.server).is_some_and(|peer| {
                     policy(receiver, peer) == Some(WhenFull::Miss)
                         || peer.progress.is_probing()
@@ -276,16 +282,22 @@ impl TopicServer {
                 });
             }
         }
-        can_publish
+        blocked
     }
 
-    /// Sends, relays or skips the copy for each node with a subscriber. The caller must have
+    /// Sends, relays or skips the copy for each forwarder for which `is_due` holds. The caller must have
     /// checked [`TopicServer::poll_receivers`].
-    fn publish(&mut self, cx: &mut ActorContext<'_>, topic: &TopicName, publication: &Publication) {
+    fn publish(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        topic: &TopicName,
+        publication: &Publication,
+        is_due: impl Fn(ProcessId) -> bool,
+    ) {
         let now = cx.now();
         let length = publication.event.len();
         let mut shared_event = None;
-        self.audiences.publish(cx, topic, publication, |receiver, stamp, lane| {
+        self.audiences.publish(cx, topic, publication, is_due, |receiver, stamp, lane| {
             let Self { peers, discovery, buffers, .. } = self;
             let way = way_to(now, self.rtt, peers, discovery, buffers, receiver);
             let Some(Peer { progress, .. }) = peers.get_mut(&receiver.server) else {
@@ -309,17 +321,56 @@ impl TopicServer {
         });
     }
 
-    /// Sends the publications of a topic that wait, as far as there is room.
+    /// Sends each node the publications of a topic that wait for it, as far as it has room.
     fn publish_queued(&mut self, cx: &mut ActorContext<'_>, topic: &TopicName) {
-        let Some(mut queue) = self.queue.by_topic.remove(topic) else { return };
-        while queue.front().is_some_and(|next| self.poll_receivers(cx, topic, &next.publication))
-            && let Some(waiting) = queue.pop_front()
-        {
-            self.publish(cx, topic, &waiting.publication);
-            self.queue.release(cx, waiting);
+        if !self.is_ready {
+            return;
         }
-        if !queue.is_empty() {
-            self.queue.by_topic.insert(topic.clone(), queue);
+        let Some(mut line) = self.queue.by_topic.remove(topic) else { return };
+        let forwarders = self.audiences.receivers(topic).iter().map(Receiver::process);
+        let mut behind: OrderedSet<(usize, ProcessId)> =
+            forwarders.map(|it| (line.sent.get(&it).copied().unwrap_or(0), it)).collect();
+        let has_forwarders = !behind.is_empty();
+
+        // The forwarders that are furthest behind go first, so that they share a copy with those that they reach.
+        let mut stopped = Vec::new();
+        let mut position = behind.first().map_or(0, |(position, _)| *position);
+        while let Some(next) = line.waiting.get(position).map(|it| &it.publication) {
+            let blocked =
+                self.poll_receivers(cx, topic, next, |it| behind.contains(&(position, it)));
+            for forwarder in blocked {
+                behind.remove(&(position, forwarder));
+                stopped.push((position, forwarder));
+            }
+
+            let due = behind.iter().take_while(|(other, _)| *other == position);
+            let due: Vec<ProcessId> = due.map(|(_, forwarder)| *forwarder).collect();
+            if !due.is_empty() || !has_forwarders {
+                self.audiences.published +=
+                    u64::from(position >= line.begun && !topic.is_pattern());
+                line.begun = line.begun.max(position + 1);
+                self.publish(cx, topic, next, |it| due.binary_search(&it).is_ok());
+            }
+            for forwarder in due {
+                behind.remove(&(position, forwarder));
+                behind.insert((position + 1, forwarder));
+            }
+
+            position = match behind.first() {
+                Some((next, _)) => *next,
+                None if has_forwarders => break,
+                None => position + 1,
+            };
+        }
+
+        stopped.extend(behind);
+        let done = stopped.iter().map(|(sent, _)| *sent).min().unwrap_or(line.waiting.len());
+        line.waiting.drain(..done).for_each(|waiting| self.queue.release(cx, waiting));
+        line.begun -= done;
+        let ahead = stopped.into_iter().filter(|(sent, _)| *sent > done);
+        line.sent = ahead.map(|(sent, forwarder)| (forwarder, sent - done)).collect();
+        if !line.waiting.is_empty() {
+            self.queue.by_topic.insert(topic.clone(), line);
         }
     }
 

@@ -1,7 +1,7 @@
 //! The publications that wait in the server.
 //!
 //! One waits separately for its topic and for each pattern that matches. So each of them has its own order, and
-//! a blocked one delays no other. The publisher gets its reply after the last.
+//! a blocked one delays no other. Nor does a blocked node delay the other nodes of its topic. The publisher gets its reply after the last.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -11,11 +11,12 @@ use crate::processes::behaviour::Caller;
 use crate::services::topics::{
     MAX_WAITING_BYTES, Publication, TopicName, TopicRefusal, TopicReply,
 };
+use crate::types::ProcessId;
 use crate::types::ordered::OrderedMap;
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    pub(super) by_topic: OrderedMap<TopicName, VecDeque<Arc<Waiting>>>,
+    pub(super) by_topic: OrderedMap<TopicName, Line>,
     /// Those that have come before the server knew the patterns, oldest first.
     pub(super) unmatched: VecDeque<Arc<Waiting>>,
     pub(super) count: usize,
@@ -23,6 +24,16 @@ pub(super) struct Queue {
     /// Whether the fast timer must poll the queue, because a publication waits for a node that may
     /// be skipped.
     pub(super) needs_polling: bool,
+}
+
+/// The publications that some node has yet to get for one topic or pattern.
+#[derive(Debug, Default)]
+pub(super) struct Line {
+    pub(super) waiting: VecDeque<Arc<Waiting>>,
+    /// How many of them each forwarder has been sent, unless that is none.
+    pub(super) sent: OrderedMap<ProcessId, usize>,
+    /// How many of them any forwarder has been sent.
+    pub(super) begun: usize,
 }
 
 /// A publication without a reply. Each reference to it must end in [`Queue::release`].
@@ -34,7 +45,7 @@ pub(super) struct Waiting {
 
 impl Queue {
     pub(super) fn waiting_for(&self, topic: &TopicName) -> usize {
-        self.by_topic.get(topic).map_or(0, VecDeque::len)
+        self.by_topic.get(topic).map_or(0, |line| line.waiting.len())
     }
 
     /// Counts a publication that may have to wait behind `backlog` others. The first one has a higher
@@ -54,9 +65,11 @@ impl Queue {
         Ok(Arc::new(Waiting { publication, caller }))
     }
 
-    /// Lets a publication wait for its topic, or for a pattern.
-    pub(super) fn push(&mut self, topic: TopicName, waiting: &Arc<Waiting>) {
-        self.by_topic.entry(topic).or_default().push_back(Arc::clone(waiting));
+    /// Lets a publication wait for its topic, or for a pattern. Returns whether it may be the next one for some node.
+    pub(super) fn push(&mut self, topic: TopicName, waiting: &Arc<Waiting>) -> bool {
+        let line = self.by_topic.entry(topic).or_default();
+        line.waiting.push_back(Arc::clone(waiting));
+        line.begun + 1 == line.waiting.len()
     }
 
     /// Drops one reference to a publication, and replies to its publisher if that was the last.

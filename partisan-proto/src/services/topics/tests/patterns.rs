@@ -119,10 +119,11 @@ proptest! {
 /// Numbers a publication for its topic and all patterns. Returns each forwarder's serial and sequence number.
 fn dispatch(audiences: &mut Audiences, name: &str, draft: &mut Draft) -> Vec<(u64, u64)> {
     let mut copies = Vec::new();
-    let mut next = Some(audiences.begin(&topic(name), CHANNEL, draft));
-    while next.is_some() {
+    audiences.begin(&topic(name), CHANNEL, draft);
+    let patterns = draft.patterns().len();
+    for position in 0..=patterns {
         copies.extend(draft.copies.iter().map(|(to, stamp)| (to.serial.0, stamp.number)));
-        next = audiences.begin_pattern(CHANNEL, draft);
+        audiences.begin_pattern(CHANNEL, draft, position);
     }
     copies
 }
@@ -154,7 +155,7 @@ fn a_canceled_publication_uses_up_a_number_of_each_remaining_pattern() {
         audiences.set(process(2, 1), pattern(text), Some(Serial(serial)));
     }
     audiences.begin(&topic("t"), CHANNEL, &mut draft);
-    audiences.begin_pattern(CHANNEL, &mut draft);
+    audiences.begin_pattern(CHANNEL, &mut draft, 1);
     audiences.skip_patterns(CHANNEL, &mut draft);
     assert_eq!(dispatch(&mut audiences, "t", &mut draft), [(7, 1), (8, 1)]);
 }

@@ -18,6 +18,13 @@ pub(crate) enum Entry {
 }
 
 impl Entry {
+    pub(crate) const fn as_message(&self) -> Option<&Bytes> {
+        match self {
+            Self::Message(message) => Some(&message.payload),
+            _ => None,
+        }
+    }
+
     /// Whether this is the signal with this number.
     pub(crate) fn is_signal(&self, number: u64) -> bool {
         matches!(self, Self::Signal(signal) if signal.number() == Some(number))

@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 
 use partisan_proto::Event;
 use partisan_proto::driver::mailbox::{FlowControl, SharedFlow};
+use partisan_proto::types::LossLedger;
 use tokio::sync::mpsc;
 
 use super::shrinking::Oversized;
@@ -16,11 +17,13 @@ pub(crate) struct NodeFlow {
     /// Each time a mailbox fills up, it sends two events for each peer: full, then ready.
     events: OnceLock<mpsc::UnboundedSender<Event>>,
     pub(crate) oversized: Oversized,
+    pub(crate) losses: LossLedger,
 }
 
 impl NodeFlow {
-    pub(crate) fn new(overflow_bytes: usize) -> Self {
-        Self { control: Mutex::new(FlowControl::new(overflow_bytes)), ..Self::default() }
+    pub(crate) fn new(overflow_bytes: usize, losses: &LossLedger) -> Self {
+        let control = Mutex::new(FlowControl::new(overflow_bytes).with_losses(losses));
+        Self { control, losses: losses.clone(), ..Self::default() }
     }
 
     /// Connects the event loop, which receives the events of all mailboxes.

@@ -371,7 +371,7 @@ fn plain_sends_and_the_library_do_not_wait_for_a_member() {
         cx.monitor_node(silent.node);
         call(cx, silent, Lane::default(), MINUTE);
     });
-    world.spawn_with(2, Box::new(service), named(TOPIC_SERVER)).unwrap();
+    world.spawn_with(2, Box::new(service.of_library()), named(TOPIC_SERVER)).unwrap();
     world.run_for(MOMENT);
     assert_eq!(
         without_nodes(&inputs),

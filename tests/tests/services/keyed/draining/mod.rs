@@ -121,11 +121,12 @@ fn no_manager_keeps_a_node_that_has_retired() {
 }
 
 #[test]
-fn a_process_that_squats_on_a_router_name_does_not_block_retirement() {
+fn no_process_of_the_application_can_take_the_name_of_a_router() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster(&simulation, 2).await?;
         let options = SpawnOptions::default().name(kind().router_name().clone());
-        cluster.node(1).spawn_with(options, idle).await?;
+        let error = cluster.node(1).spawn_with(options, idle).await.unwrap_err();
+        assert!(error.to_string().contains("reserved"), "{error}");
 
         cluster.node(1).retire().await?;
         Ok(cluster.await_members(&[0], SECOND).await?)
