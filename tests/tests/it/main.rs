@@ -6,6 +6,7 @@ mod scenarios;
 mod broadcast;
 mod calls;
 mod connections;
+mod conservation;
 mod corpora;
 mod drivers;
 mod endpoint;
