@@ -1,6 +1,7 @@
 //! Each call has exactly one outcome. Tests of timeouts run in virtual time, the others over TCP.
 
 mod expired_replies;
+mod ordering;
 mod queued_casts;
 mod rpc;
 mod threads;

@@ -7,17 +7,21 @@ use std::time::Duration;
 use partisan_proto::config::{ChannelOptions, Channels};
 use partisan_proto::processes::{self, Actor, ActorContext};
 use partisan_proto::types::{Compression, Target};
-use partisan_proto::{ChannelId, ExitReason, NodeId, ProcessId, Signal};
+use partisan_proto::{ChannelId, ExitReason, NodeId, ProcessId, ProcessName, Signal};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
+use partisan_tokio::behaviour::supervisor::Strategy;
+use partisan_tokio::behaviour::{
+    AsyncContext, AsyncServer, ChildSpec, Protocol, Supervisor, spawn_place,
+};
 use partisan_tokio::messaging::Lane;
+use partisan_tokio::operations::LossCause;
 use partisan_tokio::process::{Input, Process, SpawnOptions};
 use partisan_tokio::settings::Config;
 use partisan_tokio::testing::{LocalCluster, NetworkEvent};
 use partisan_tokio::{Node, SendOptions};
 
-use crate::support::{Outcome, SECOND, cluster_with, ms, pass};
+use crate::support::{Outcome, SECOND, cluster_with, idle, ms, pass};
 
 const MESSAGES: u64 = 60;
 /// Long enough to detect a silent lane, and to replace it.
@@ -235,4 +239,36 @@ fn a_lane_with_only_calls_and_publications_since_its_last_probe_fires_nothing() 
 fn options(lane: Lane) -> SendOptions {
     let options = SendOptions::default().channel(lane.channel);
     lane.key.into_iter().fold(options, SendOptions::key)
+}
+
+#[test]
+fn a_supervisor_keeps_its_remote_child_until_the_session_ends() {
+    Sweep::new(0..4).run(async |simulation| -> Outcome {
+        let pair = Pair::start(simulation).await?;
+        let starts = Arc::new(AtomicU64::new(0));
+        let counted = Arc::clone(&starts);
+        let (owner, host) = (pair.cluster.node(0).clone(), pair.cluster.node(1).clone());
+        host.register_spawnable("child", move |process: Process, (): ()| {
+            counted.fetch_add(1, Relaxed);
+            idle(process)
+        })?;
+        let place =
+            spawn_place(host.id(), "child", &(), SpawnOptions::default().name("child".parse()?))?;
+        let child = ChildSpec::remote("child", move |_| vec![place.clone()]);
+        owner.start_supervisor(Supervisor::new(Strategy::OneForOne).child(child)).await?;
+        pass(SECOND).await;
+        let mut monitor = host.monitor((host.id(), "child".parse::<ProcessName>()?)).await?;
+
+        // The seed decides which of the two nodes has a message in doubt.
+        pair.sender().send(pair.receiver().id(), &text(), &SendOptions::default()).await?;
+        pass(SECOND).await;
+        pair.reset();
+        pass(SETTLE_TIME).await;
+        assert_eq!(pair.sender().counters().losses.of(LossCause::BrokenLane), 1);
+        assert_eq!((starts.load(Relaxed), monitor.try_down()), (1, None));
+
+        pair.cluster.kill(0).await;
+        assert_eq!(monitor.down().await.reason, ExitReason::NoConnection);
+        Ok(())
+    });
 }

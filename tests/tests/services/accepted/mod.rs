@@ -3,6 +3,8 @@
 mod acknowledged;
 mod bounds;
 mod broken_lanes;
+mod dropped_casts;
 mod floods;
 mod groups;
 mod handles;
+mod ledger;

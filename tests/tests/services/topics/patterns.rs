@@ -1,5 +1,8 @@
 //! Patterns on tokio and in an `Endpoint`.
 
+use std::iter::from_fn;
+
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use partisan_proto::endpoint::Network;
 use partisan_proto::processes::client::{Pattern, Topic};
@@ -7,10 +10,11 @@ use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::process::SpawnOptions;
 use partisan_tokio::{Contact, Node, PatternSubscriber, TopicEvent, WhenFull};
+use tokio::time::timeout;
 
 use super::start_nodes;
 use crate::support::managers::MANAGERS;
-use crate::support::{MINUTE, Outcome, SECOND, id, ms, pass};
+use crate::support::{MINUTE, Outcome, SECOND, cluster, id, ms, pass};
 
 const NODES: usize = 7;
 const PUBLISHERS: [usize; 2] = [2, 6];
@@ -130,4 +134,103 @@ fn an_endpoint_listens_to_a_pattern_and_asks_for_subscribers() -> Outcome {
     }
     assert_eq!(network[here].take_event(&mut listener), None);
     Ok(())
+}
+
+/// The topic or pattern whose subscriber never reads.
+const BLOCKED: [&str; 2] = ["prices/eu", "prices/+"];
+/// Patterns that match before and after that one.
+const HEALTHY: [&str; 4] = ["prices/eu", "#", "prices/#", "+/eu"];
+const LARGE: usize = 256 << 10;
+
+#[test]
+fn a_blocked_subscriber_keeps_nothing_from_the_topics_and_patterns_of_other_nodes() {
+    Sweep::new(0..2).run(async |simulation| -> Outcome {
+        let cluster = cluster(&simulation, 3).await?;
+        let topic = cluster.node(0).topic::<Bytes>("prices/eu").await?;
+        let options = || SpawnOptions::default().mailbox(4, LARGE);
+        let blocker = cluster.node(1).attach(options()).await?;
+        match BLOCKED[simulation.seed() as usize] {
+            "prices/eu" => {
+                cluster
+                    .node(1)
+                    .topic::<Bytes>("prices/eu")
+                    .await?
+                    .subscribe_process(blocker.id(), WhenFull::Wait)
+                    .await?
+            }
+            text => {
+                cluster
+                    .node(1)
+                    .pattern(text)
+                    .await?
+                    .subscribe_process(blocker.id(), WhenFull::Wait)
+                    .await?
+            }
+        }
+        pass(2 * SECOND).await;
+        while timeout(SECOND, topic.publish(&vec![0; LARGE].into())).await.is_ok() {}
+
+        let mut exact = cluster.node(2).topic::<Bytes>("prices/eu").await?.subscribe().await?;
+        let mut patterns = Vec::new();
+        for text in HEALTHY {
+            patterns.push(cluster.node(2).pattern(text).await?.subscribe().await?);
+        }
+        pass(MINUTE).await;
+        for _ in 0..5 {
+            timeout(SECOND, topic.publish(&Bytes::new())).await.unwrap_err();
+        }
+
+        assert_eq!(from_fn(|| exact.try_recv()).filter(is_message).count(), 5);
+        for mut pattern in patterns {
+            assert_eq!(from_fn(|| pattern.try_recv()).filter(is_message).count(), 5);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn in_an_endpoint_a_blocked_subscriber_delays_only_itself_and_misses_nothing() -> Outcome {
+    let mut network = Network::default();
+    let now = network.now();
+    for node in 0..3 {
+        network.start(|options| options.host.mailbox.bytes = LARGE)?;
+        if node > 0 {
+            network[node].join(now, Contact::at(Network::address(0)))?;
+        }
+    }
+    let topic = Topic::<(u32, Bytes)>::new("prices/eu")?;
+    let mut blocker = network[1].listen(now, topic.events(WhenFull::Wait))?;
+    let mut exact = network[2].listen(now, topic.events(WhenFull::Wait))?;
+    let mut pattern = network[2].listen(now, Pattern::new("prices/#")?.events(WhenFull::Wait))?;
+    network.run_for(5 * SECOND);
+
+    let mut requests = Vec::new();
+    for number in 0..24 {
+        let now = network.now();
+        requests.push(network[0].request(now, topic.publish(&(number, vec![0; LARGE].into()))));
+        network.run_for(ms(100));
+        let event = network[2].take_event(&mut exact);
+        assert!(
+            matches!(event, Some(Ok(TopicEvent::Message((got, _)))) if got == number),
+            "{number}"
+        );
+        assert!(network[2].take_event(&mut pattern).is_some_and(|it| is_message(&it.unwrap())));
+    }
+    assert!(network[0].take_outcome(&requests[23]).is_none(), "the publisher must wait");
+
+    for number in 0..24 {
+        let event = network[1].take_event(&mut blocker);
+        assert!(
+            matches!(event, Some(Ok(TopicEvent::Message((got, _)))) if got == number),
+            "{number}"
+        );
+        network.run_for(ms(50));
+    }
+    assert!(requests.iter().all(|request| network[0].take_outcome(request) == Some(Ok(()))));
+    assert!(network[2].take_event(&mut exact).is_none());
+    Ok(())
+}
+
+const fn is_message<T>(event: &TopicEvent<T>) -> bool {
+    matches!(event, TopicEvent::Message(_))
 }

@@ -1,0 +1,97 @@
+//! What the ledger of losses counts beyond the random programs of `it/conservation`: faults of the network, and the
+//! bounds of a starting node.
+
+use bytes::Bytes;
+use partisan_sim::services::Sweep;
+use partisan_tokio::messaging::{Broadcast, Overflow};
+use partisan_tokio::operations::LossCause;
+use partisan_tokio::settings::Config;
+use partisan_tokio::{Node, SendOptions};
+
+use crate::support::{MINUTE, Outcome, SECOND, cluster, cluster_with, pass};
+
+fn losses(node: &Node) -> Vec<(LossCause, u64)> {
+    node.counters().losses.iter().filter(|(_, count)| *count > 0).collect()
+}
+
+#[test]
+fn a_crash_of_a_peer_is_one_doubt_and_its_shutdown_is_none() {
+    Sweep::new(0..4).run(async |simulation| -> Outcome {
+        let cluster = cluster(&simulation, 2).await?;
+        let (sender, receiver) = (cluster.node(0), cluster.node(1));
+        for _ in 0..10 {
+            sender.send(receiver.id(), "text", &SendOptions::default()).await?;
+        }
+        pass(SECOND).await;
+
+        let crashes = simulation.seed() % 2 == 0;
+        if crashes {
+            cluster.kill(1).await
+        } else {
+            _ = receiver.shutdown().await
+        }
+        pass(MINUTE).await;
+        assert_eq!(losses(sender), Vec::from_iter(crashes.then_some((LossCause::BrokenLane, 1))));
+
+        let line = |it: &&str| {
+            it.starts_with("partisan_messages_lost_total{") && it.contains("cause=\"broken_lane\"")
+        };
+        let metrics = sender.metrics_text().await;
+        assert!(metrics.lines().find(line).unwrap().ends_with(if crashes { " 1" } else { " 0" }));
+        assert_eq!(sender.counters().named()["messages_lost"], u64::from(crashes));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_mailbox_that_is_dropped_counts_what_it_has_not_received() {
+    Sweep::new(0..1).run(async |simulation| -> Outcome {
+        let cluster = cluster(&simulation, 1).await?;
+        let node = cluster.node(0);
+        let mut mailbox = node.register("jobs")?;
+        let options = SendOptions::default().destination("jobs")?;
+        let send = async |count| {
+            for _ in 0..count {
+                node.send(node.id(), "job", &options).await.unwrap();
+            }
+        };
+
+        // Two stay in the receiver's batch, and two in the shared queue.
+        send(3).await;
+        mailbox.recv().await;
+        send(2).await;
+        drop(mailbox);
+        send(1).await;
+        assert_eq!(losses(node), [(LossCause::NoReceiver, 1), (LossCause::Unhandled, 4)]);
+        assert_eq!(node.counters().undeliverable, 5);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_subscriber_learns_of_the_broadcasts_that_its_starting_node_could_not_hold() {
+    const COUNT: u64 = 140;
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let mut config = Config::default();
+        config.processes.hold_until_started = true;
+        let cluster = cluster_with(&simulation, 2, config).await?;
+        let payload = Bytes::from(vec![0; 512 << 10]);
+        for _ in 0..COUNT {
+            cluster.node(0).broadcast_bytes("default", payload.clone()).await?;
+        }
+        pass(MINUTE).await;
+
+        let mut broadcasts = cluster.node(1).broadcasts("default", Overflow::Wait)?;
+        pass(SECOND).await;
+        let (mut received, mut missed) = (0, 0);
+        while let Some(broadcast) = broadcasts.try_recv() {
+            match broadcast {
+                Broadcast::Message(_) => received += 1,
+                Broadcast::Missed(count) => missed += count,
+            }
+        }
+        assert_eq!((received, missed), (128, COUNT - 128));
+        assert_eq!(losses(cluster.node(1)), [(LossCause::BroadcastMissed, missed)]);
+        Ok(())
+    });
+}
