@@ -54,7 +54,9 @@ pub struct ProcessConfig {
     ///   any function call without a timeout.
     /// - All items of a name are released at once, so the limits of its mailbox and of running functions
     ///   can still refuse calls.
-    /// - The broadcasts of a handler wait for its first subscriber. It gets `Missed` for those that did not fit.
+    /// - The broadcasts of a handler wait for its first subscriber. They are the first to go beyond the bound, and
+    ///   it then gets `Missed`.
+    /// - A request to a function also waits for the held ones with its ordering key.
     /// - The library's names, aliases, acknowledged and monotonic messages, and whatever the node
     ///   sends to itself are never held.
     /// - The node holds up to 64 MiB for up to 4,096 names, and counts at least 1 KiB for each item.

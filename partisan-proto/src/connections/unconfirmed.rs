@@ -92,10 +92,16 @@ impl Connections {
     }
 }
 
-/// Counts a lane that closes because its session has broken, unless the lane is clean.
-pub(super) fn count_broken(cx: &Context<'_>, lane: ConnectionId, open: &OpenConnection) {
+/// Counts a lane that closes with its session, unless the lane is clean.
+pub(super) fn record_doubt(
+    cx: &Context<'_>,
+    lane: ConnectionId,
+    open: &OpenConnection,
+    is_graceful: bool,
+) {
     let has_sent = cx.receivers.as_ref().is_some_and(|driver| driver.take_sent_messages(lane));
-    cx.losses.record(LossCause::BrokenLane, (has_sent || !open.unconfirmed.is_clean()).into());
+    cx.losses
+        .record(LossCause::of_lane(is_graceful), (has_sent || !open.unconfirmed.is_clean()).into());
 }
 
 /// Reports the close of a lane within a live session, unless the lane is clean.

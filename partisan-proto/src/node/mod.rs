@@ -43,12 +43,11 @@ pub use crate::membership::start::NodeOptions;
 use crate::membership::{JoinInfo, Manager, Views};
 use crate::messaging::broadcast::{BroadcastTree, Broadcasts};
 use crate::processes::ProcessCounts;
-use crate::types::Random;
 use crate::types::log::{NodeNames, is_enabled};
 use crate::types::rtt::RttEstimator;
 use crate::types::{
     ConfigError, ExitReason, Incarnation, Instance, Instant, LossCause, LossCounts, LossLedger,
-    Member, NodeId, NodeSpec, ProcessId, ProcessName, Serial,
+    Member, NodeId, NodeSpec, ProcessId, ProcessName, Random, Serial,
 };
 use crate::wire::{BroadcastMessage, Destination, PartitionId, StableHasher};
 

@@ -120,9 +120,8 @@ impl Parts<'_> {
             Event::ReceiverFull { node, receiver } => {
                 self.transport.connections.send_flow_control(cx, node, FlowMessage::Hold(receiver));
             }
-            Event::ReceiverReady { node, receiver } => {
-                let resume = FlowMessage::Resume(receiver);
-                self.transport.connections.send_flow_control(cx, node, resume);
+            Event::ReceiverReady { node, receiver: it } => {
+                self.transport.connections.send_flow_control(cx, node, FlowMessage::Resume(it));
             }
 
             Event::Reseeded { seed } => {

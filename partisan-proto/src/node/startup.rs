@@ -148,6 +148,7 @@ impl Parts<'_> {
                 }
                 Early::Request(request) => self.serve_released(cx, request),
                 Early::Broadcast(message) => cx.act(Action::DeliverBroadcast(message)),
+                Early::Evicted(cause, count) => cx.losses.record(cause, count),
                 Early::Missed(handler, count) => {
                     cx.notify(Notification::SubscribersMissed { handler, count });
                 }

@@ -41,7 +41,7 @@ pub enum LossCause {
     /// Its exit is announced at once, and no message may follow that.
     SenderKilled,
     /// A server of the library had 16 MiB of output for one peer, and one slow peer must not stop a service. The
-    /// service repairs the loss, or tells its subscribers.
+    /// service repairs the loss, or tells its subscribers. This counts its own messages too.
     ServiceOverflow,
     /// A node has refused an `rpc_cast`, because its queue was full or it was shutting down. Functions may call back,
     /// so they never pause a lane. This counts on the sender's node.
@@ -68,6 +68,9 @@ pub enum LossCause {
 
     /// A broadcast had no subscriber on this node.
     NoSubscriber,
+    /// Like [`BrokenLane`](Self::BrokenLane), if either node has ended the session on purpose, as at its shutdown. The
+    /// messages have usually arrived, except for those that were in flight to a node that stopped.
+    ClosedLane,
     /// The mailbox of a process that subscribes to broadcasts was full. It gets `BroadcastsMissed`.
     FullProcess,
     /// A subscriber with `WhenFull::Miss` or `Overflow::DropOldest`, or one that has stalled, was full. It must not
@@ -81,7 +84,7 @@ pub enum LossCause {
     /// A message with the same idempotency key has been delivered.
     Duplicate,
     /// An [interposer](crate::messaging::interposition) or an injected [partition](crate::messaging::partitions) has
-    /// dropped it.
+    /// dropped it. This may count calls too.
     Injected,
 }
 
@@ -105,6 +108,7 @@ impl LossCause {
         Self::BroadcastMissed,
         Self::PublicationMissed,
         Self::NoSubscriber,
+        Self::ClosedLane,
         Self::FullProcess,
         Self::SlowSubscriber,
         Self::Superseded,
@@ -140,6 +144,7 @@ impl LossCause {
             Self::BroadcastMissed => "broadcast_missed",
             Self::PublicationMissed => "publication_missed",
             Self::NoSubscriber => "no_subscriber",
+            Self::ClosedLane => "closed_lane",
             Self::FullProcess => "full_process",
             Self::SlowSubscriber => "slow_subscriber",
             Self::Superseded => "superseded",
@@ -164,6 +169,11 @@ impl LossCause {
             CommandError::Partitioned(_) => Self::Injected,
             _ => Self::Unreachable,
         }
+    }
+
+    /// The cause for a lane that is in doubt at the end of its session.
+    pub(crate) const fn of_lane(is_graceful: bool) -> Self {
+        if is_graceful { Self::ClosedLane } else { Self::BrokenLane }
     }
 
     /// The cause for an `rpc_cast` that has ended with this error. `None` if its function has begun, or still will.

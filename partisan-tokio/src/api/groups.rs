@@ -444,14 +444,12 @@ async fn follow(mut process: Process, group: client::Group, begin: oneshot::Send
     };
     present.sort_unstable();
     let (sender, receiver) = watch::channel(present);
-    if begin.send(Ok(receiver)).is_err() {
-        return;
-    }
+    _ = begin.send(Ok(receiver));
 
     loop {
         let input = tokio::select! {
             biased;
-            () = sender.closed() => return,
+            () = sender.closed() => break,
             input = process.receive() => input,
         };
         let Some(input) = input else { return };
@@ -482,6 +480,10 @@ async fn follow(mut process: Process, group: client::Group, begin: oneshot::Send
             tokio::time::sleep(UPDATE_DELAY_PER_MEMBER * members as u32).await;
         }
     }
+
+    // Changes that it left behind would count as lost messages.
+    _ = process.node().call_groups(group.unwatch(process.id())).await;
+    while process.try_receive().is_some() {}
 }
 
 pub(super) fn to_group_error(error: ServiceError) -> GroupError {

@@ -172,10 +172,8 @@ impl Node {
         };
         // If this message fits, a larger one ahead of it still waits.
         let limit = config.max_outstanding_bytes;
-        verdict
-            .err()
-            .unwrap_or(CommandError::TooManyOutstandingBytes { node: to.node(), limit })
-            .into()
+        let full = CommandError::TooManyOutstandingBytes { node: to.node(), limit };
+        verdict.err().unwrap_or(full).into()
     }
 
     /// Returns the causal history that this node's future messages with this label depend on. The

@@ -217,6 +217,10 @@ impl Actor for Inspected {
         false
     }
 
+    fn is_of_library(&self) -> bool {
+        self.server.lock().is_of_library()
+    }
+
     fn dequeues_requests(&self) -> bool {
         self.server.lock().dequeues_requests()
     }

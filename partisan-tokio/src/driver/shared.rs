@@ -18,11 +18,9 @@ use partisan_proto::internals::host::{HostStatus, ReportLimit};
 use partisan_proto::internals::services::{NodeNames, RttEstimator};
 use partisan_proto::processes::Effect;
 use partisan_proto::processes::keyed::SharedLimits;
-use partisan_proto::types::{CloseReason, Instance, Serial};
-use partisan_proto::types::{LossCause, LossCounts, LossLedger};
+use partisan_proto::types::{CloseReason, Instance, LossCause, LossCounts, LossLedger, Serial};
 use partisan_proto::{Address, Config, Instant, NodeId, NodeName, Notification, ProcessId};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
-use tokio::time::Instant as Clock;
 
 use crate::config::driver::DriverConfig;
 use crate::driver::broadcasts::{Bursts, QueryHandlers, Subscriptions};
@@ -302,13 +300,11 @@ impl Driver {
         prepared: Prepared,
     ) -> (Arc<Self>, mpsc::Sender<LoopRequest>, LoopQueues) {
         let Prepared { limits, machine, disk, tls, recovered, state_dir, claim, .. } = prepared;
-        let room = Arc::new(Semaphore::new(limits.loop_bytes));
-        let send_gate = SendGate::default();
+        let (room, send_gate) = (Arc::new(Semaphore::new(limits.loop_bytes)), SendGate::default());
         let (queues, events, requests, sender) = LoopQueues::open(&send_gate);
 
         let Instance { node, incarnation: birth } = core.instance();
-        let config = Arc::clone(core.config());
-        let losses = core.loss_ledger();
+        let (config, losses) = (Arc::clone(core.config()), core.loss_ledger());
         let driver = Self {
             published: ArcSwap::from_pointee(Published::first(core)),
             version: watch::Sender::new(0),
@@ -337,11 +333,7 @@ impl Driver {
             services: Services::default(),
             overviews: Overviews::default(),
             tags: Mutex::new(Tags::from_first(core.spec().tags().iter().cloned())),
-            interception: Arc::new(Interception::new(
-                limits.delayed_messages,
-                Clock::now(),
-                losses,
-            )),
+            interception: Arc::new(Interception::new(limits.delayed_messages, losses)),
             steady: machine.start_clock(),
             counters: DriverCounters::default(),
             losses: losses.clone(),

@@ -78,8 +78,8 @@ impl Session {
             cx.timers.cancel(slot.timer());
             if let LaneState::Open(id) | LaneState::Dialing(id) = lane.state {
                 let reason = if slot.is_membership() { reason } else { CloseReason::SessionOver };
-                if let Some(open) = table.open(id).filter(|_| !flush) {
-                    unconfirmed::count_broken(cx, id, open);
+                if let Some(open) = table.open(id) {
+                    unconfirmed::record_doubt(cx, id, open, flush);
                 }
                 table.close(cx, id, reason, flush);
                 self.update_lanes(cx, Input::Closed { connection: id });

@@ -430,7 +430,7 @@ impl<D: CallDriver> Calls<D> {
             return self.park(node, Path::Lane(lane), outgoing);
         }
         if (can_spread || lane.key.is_some())
-            && let Some(route) = self.spread(address, route, lane).or(key.and(Some(route)))
+            && let Some(route) = self.spread(address, route, lane).or_else(|| key.map(|_| route))
         {
             if key.is_some() {
                 self.add_key(node, lane, &mut outgoing);

@@ -58,9 +58,7 @@ impl Processes {
     pub(super) fn end_doubts(&mut self, cx: &Context<'_>, node: NodeId, is_graceful: bool) {
         let before = self.in_doubt.len();
         self.in_doubt.retain(|(other, _), _| *other != node);
-        if !is_graceful {
-            cx.losses.record(LossCause::BrokenLane, (before - self.in_doubt.len()) as u64);
-        }
+        cx.losses.record(LossCause::of_lane(is_graceful), (before - self.in_doubt.len()) as u64);
     }
 
     fn on_lane_broken(

@@ -6,6 +6,7 @@
 //! is still not registered, it gets the usual answer, and no failure needs a rule of its own.
 //!
 //! The broadcasts of a handler wait in the same way for its first subscriber, who is also told how many it has missed.
+//! A request to a function also waits for the earlier ones with its ordering key, whatever their functions.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -21,8 +22,8 @@ use crate::interface::declaration::is_service;
 use crate::interface::{Context, Delivery};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    ConnectionId, HandlerId, Instance, Instant, LossCause, LossLedger, MonitorId, NodeId,
-    ProcessName, RequestId, Serial, Ticket,
+    ConnectionId, HandlerId, Instance, Instant, LossCause, MonitorId, NodeId, ProcessName,
+    RequestId, Serial, Ticket,
 };
 use crate::wire::{
     BroadcastMessage, Destination, ProcessMessage, RequestHeader, ServerAt, TargetAt,
@@ -48,6 +49,8 @@ pub(crate) struct EarlyMail {
     used_queues: usize,
     /// Where the requests and monitors are, because their senders can cancel them.
     positions: OrderedMap<Cancelable, (Addressee, u64)>,
+    /// The requests to functions that have an ordering key, by that key and their position.
+    jobs: OrderedMap<(JobKey, u64), Addressee>,
     last_position: u64,
     bytes: usize,
     released: VecDeque<Early>,
@@ -59,9 +62,15 @@ struct Queue {
     bytes: usize,
     /// Whether new items bypass the queue: it has lost one, or the driver has registered its name.
     is_closed: bool,
+    is_registered: bool,
     /// How many broadcasts its first subscriber has missed.
     missed: u64,
+    /// How many of those did not fit. They are a fault only if a subscriber comes.
+    evicted: u64,
 }
+
+/// A peer and its ordering key.
+type JobKey = (NodeId, u64);
 
 /// What an item waits for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +91,8 @@ pub(crate) enum Early {
     Broadcast(Arc<BroadcastMessage>),
     /// This many broadcasts of a handler are lost.
     Missed(HandlerId, u64),
+    /// Broadcasts that did not fit, for the ledger.
+    Evicted(LossCause, u64),
 }
 
 #[derive(Debug)]
@@ -120,7 +131,7 @@ impl Processes {
             Addressee::Handler(handler) => self.listeners.of(*handler).next().is_some(),
         };
         match name.filter(|name| !has_process(name)) {
-            Some(name) => self.early_mail.hold(name, item, cx.losses),
+            Some(name) => self.early_mail.hold(name, item),
             None => Some(item),
         }
     }
@@ -134,10 +145,14 @@ impl EarlyMail {
     /// Releases everything, and holds nothing from now on.
     pub(crate) fn finish_startup(&mut self) {
         let Self { queues, mut released, .. } = mem::take(self);
+        let mut items = Vec::new();
+        let mut reports = Vec::new();
         for (name, mut queue) in queues {
-            let missed = queue.take_missed(&name);
-            released.extend(queue.items.into_iter().map(|(_, item)| item).chain(missed));
+            reports.extend(queue.take_missed(&name, LossCause::NoSubscriber));
+            items.extend(queue.items);
         }
+        items.sort_by_key(|(position, _)| *position);
+        released.extend(items.into_iter().map(|(_, item)| item).chain(reports));
         *self = Self { has_started: true, released, ..Self::default() };
     }
 
@@ -158,8 +173,11 @@ impl EarlyMail {
 
     /// Releases the mail of a mailbox, a function or a subscription, which only the driver knows.
     pub(crate) fn on_registered(&mut self, name: Addressee) {
+        let queue = self.queues.entry(name.clone()).or_default();
+        (queue.is_closed, queue.is_registered) = (true, true);
+        let keys = Vec::from_iter(queue.items.values().filter_map(Early::job_key));
         self.release_all(&name);
-        self.queues.entry(name).or_default().is_closed = true;
+        keys.into_iter().for_each(|key| self.release_jobs(key));
         if self.queues.len() - self.used_queues >= MAX_REGISTERED {
             self.finish_startup();
         }
@@ -168,7 +186,11 @@ impl EarlyMail {
     /// Drops a request or a monitor. Returns whether it was held.
     pub(crate) fn cancel(&mut self, key: Cancelable) -> bool {
         let position = self.positions.get(&key).cloned();
-        position.is_some_and(|(name, position)| self.remove(&name, position).is_some())
+        let Some(item) = position.and_then(|(name, at)| self.remove(&name, at)) else {
+            return false;
+        };
+        item.job_key().into_iter().for_each(|key| self.release_jobs(key));
+        true
     }
 
     /// Drops the requests and monitors of a peer, because they end with their session.
@@ -192,15 +214,17 @@ impl EarlyMail {
         }
     }
 
-    fn hold(&mut self, name: Addressee, item: Early, losses: &LossLedger) -> Option<Early> {
+    fn hold(&mut self, name: Addressee, item: Early) -> Option<Early> {
         if !self.queues.contains_key(&name) {
             if self.used_queues == MAX_QUEUES {
                 return Some(item);
             }
             self.used_queues += 1;
         }
+        let job_key = item.job_key();
+        let is_behind = job_key.is_some_and(|key| self.first_job(key).is_some());
         let queue = self.queues.entry(name.clone()).or_default();
-        if queue.is_closed {
+        if queue.is_closed && !(queue.is_registered && is_behind) {
             return Some(item);
         }
 
@@ -210,6 +234,9 @@ impl EarlyMail {
         }
 
         self.last_position += 1;
+        if let Some(key) = job_key {
+            self.jobs.insert((key, self.last_position), name.clone());
+        }
         if let Some(key) = item.key() {
             self.positions.insert(key, (name, self.last_position));
         }
@@ -217,21 +244,24 @@ impl EarlyMail {
         self.bytes += item.bytes();
         queue.items.insert(self.last_position, item.detached());
 
-        while self.bytes > MAX_BYTES && self.shorten_largest_queue(losses).is_some() {}
+        while self.bytes > MAX_BYTES && self.shorten_largest_queue().is_some() {}
         None
     }
 
     /// Gives up the newest item of the largest queue, so that a flood harms only its own name. The
-    /// requests and monitors of that name fail too, because they would hide the loss.
-    fn shorten_largest_queue(&mut self, losses: &LossLedger) -> Option<()> {
-        let (name, queue) = self.queues.iter_mut().max_by_key(|(_, queue)| queue.bytes)?;
+    /// requests and monitors of that name fail too, because they would hide the loss. Broadcasts go first, because
+    /// the node may never subscribe to them.
+    fn shorten_largest_queue(&mut self) -> Option<()> {
+        let (name, queue) = self.queues.iter_mut().max_by_key(|(name, queue)| {
+            (matches!(name, Addressee::Handler(_)) && queue.bytes > 0, queue.bytes)
+        })?;
         let name = name.clone();
         let (&newest, item) = queue.items.last_key_value()?;
         // Broadcasts have no order, and their subscriber is told, so the queue stays open.
         if let Early::Broadcast(message) = item {
             let count = message.message_count() as u64;
             queue.missed = queue.missed.saturating_add(count);
-            losses.record(LossCause::BroadcastMissed, count);
+            queue.evicted += count;
             return self.remove(&name, newest).map(drop);
         }
         let was_open = !mem::replace(&mut queue.is_closed, true);
@@ -240,14 +270,33 @@ impl EarlyMail {
         if was_open {
             self.release_where(&name, &|item| !item.is_one_way());
         }
+        let job_key = item.job_key();
         self.released.push_back(item);
+        job_key.into_iter().for_each(|key| self.release_jobs(key));
         Some(())
     }
 
+    /// Releases the mail of a name, except for what has an ordering key.
     fn release_all(&mut self, name: &Addressee) {
-        self.release_where(name, &|_| true);
-        let missed = self.queues.get_mut(name).and_then(|queue| queue.take_missed(name));
-        self.released.extend(missed);
+        self.release_where(name, &|item| item.job_key().is_none());
+        if let Some(queue) = self.queues.get_mut(name) {
+            self.released.extend(queue.take_missed(name, LossCause::BroadcastMissed));
+        }
+    }
+
+    /// Releases the oldest requests with a key, up to the first whose function is not registered.
+    fn release_jobs(&mut self, key: JobKey) {
+        while let Some((name, position)) = self.first_job(key)
+            && self.queues.get(&name).is_some_and(|queue| queue.is_registered)
+            && let Some(item) = self.remove(&name, position)
+        {
+            self.released.push_back(item);
+        }
+    }
+
+    fn first_job(&self, key: JobKey) -> Option<(Addressee, u64)> {
+        let ((first, position), name) = self.jobs.range((key, 0)..).next()?;
+        (*first == key).then(|| (name.clone(), *position))
     }
 
     fn release_where(&mut self, name: &Addressee, is_wanted: &dyn Fn(&Early) -> bool) {
@@ -267,16 +316,20 @@ impl EarlyMail {
         if let Some(key) = item.key() {
             self.positions.remove(&key);
         }
+        if let Some(key) = item.job_key() {
+            self.jobs.remove(&(key, position));
+        }
         Some(item)
     }
 }
 
 impl Queue {
-    fn take_missed(&mut self, name: &Addressee) -> Option<Early> {
+    /// Returns the reports of missed broadcasts. Those that did not fit count with this cause.
+    fn take_missed(&mut self, name: &Addressee, cause: LossCause) -> Vec<Early> {
         let (Addressee::Handler(handler), count @ 1..) = (name, mem::take(&mut self.missed)) else {
-            return None;
+            return Vec::new();
         };
-        Some(Early::Missed(*handler, count))
+        [Early::Evicted(cause, mem::take(&mut self.evicted)), Early::Missed(*handler, count)].into()
     }
 }
 
@@ -295,7 +348,7 @@ impl Early {
                 ProcessMessage::Monitor { target: TargetAt::Name(name), .. }
                 | ProcessMessage::Exit { to: TargetAt::Name(name), .. },
             ) => (name.as_str(), false),
-            Self::Signal(..) => return None,
+            Self::Signal(..) | Self::Evicted(..) => return None,
             Self::Broadcast(message) => return Some(Addressee::Handler(message.target_handler())),
             Self::Missed(handler, _) => return Some(Addressee::Handler(*handler)),
         };
@@ -309,7 +362,7 @@ impl Early {
     fn is_message(&self) -> bool {
         match self {
             Self::Request(request) => request.id().is_cast(),
-            Self::Signal(..) => false,
+            Self::Signal(..) | Self::Evicted(..) => false,
             Self::Message(_) | Self::Broadcast(_) | Self::Missed(..) => true,
         }
     }
@@ -330,12 +383,19 @@ impl Early {
         }
     }
 
+    fn job_key(&self) -> Option<JobKey> {
+        let Self::Request(EarlyRequest { peer, header, payload, .. }) = self else { return None };
+        let key =
+            header.ordering_key(payload).filter(|_| matches!(header.to, ServerAt::Function(_)));
+        Some((*peer, key?))
+    }
+
     fn bytes(&self) -> usize {
         match self {
             Self::Message(Delivery { payload, .. })
             | Self::Request(EarlyRequest { payload, .. }) => payload.len().max(MIN_ITEM_BYTES),
             Self::Broadcast(it) => (it.key.len() + it.payload.len()).max(MIN_ITEM_BYTES),
-            Self::Signal(..) | Self::Missed(..) => MIN_ITEM_BYTES,
+            Self::Signal(..) | Self::Missed(..) | Self::Evicted(..) => MIN_ITEM_BYTES,
         }
     }
 

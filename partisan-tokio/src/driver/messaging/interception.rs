@@ -46,11 +46,7 @@ pub(crate) struct Delay {
 }
 
 impl Interception {
-    pub(crate) fn new(
-        max_delayed: usize,
-        started: tokio::time::Instant,
-        losses: &LossLedger,
-    ) -> Self {
+    pub(crate) fn new(max_delayed: usize, losses: &LossLedger) -> Self {
         Self {
             active: AtomicBool::new(false),
             closed: AtomicBool::new(false),
@@ -58,7 +54,7 @@ impl Interception {
             delays: Arc::new(Semaphore::new(max_delayed)),
             refused: AtomicU64::new(0),
             runtime: Handle::current(),
-            started,
+            started: tokio::time::Instant::now(),
             losses: losses.clone(),
         }
     }

@@ -25,12 +25,14 @@ use super::servers::Sink;
 const DEADLINE: Duration = Duration::from_secs(30);
 const LIMIT: Load = Load { messages: MAILBOX, ..Load::MAILBOX };
 
+type Subscriber<T> = Listener<TopicEvent<T>>;
+
 pub(super) struct Endpoints {
     network: Network,
     /// An attached process on each node, which casts and calls.
     clients: Vec<ProcessId>,
     keyed: Vec<Keyed<Sink>>,
-    subscribers: Vec<(Listener<TopicEvent<Note>>, Listener<TopicEvent<TopicMessage>>)>,
+    subscribers: Vec<(Subscriber<Note>, Subscriber<TopicMessage>)>,
     journal: Journal,
 }
 

@@ -129,7 +129,7 @@ impl Program {
                 9 => Step::Resume(node),
                 10 => Step::Cast { from, sink: node, count },
                 11..=12 => Step::WriteAndRead { from, to: node, count: count / 4 },
-                13..=14 => Step::CallKey { from, key: node, crashes: count % 4 == 0 },
+                13..=14 => Step::CallKey { from, key: node, crashes: count.is_multiple_of(4) },
                 15 => Step::Publish { from, count },
                 16..=17 => Step::Broadcast { from, count: count / 4 },
                 18 => Step::FinishStartup,
@@ -244,16 +244,7 @@ impl<C: Cluster> Run<'_, C> {
                     self.journal.on_failed(note, Party::Key(key));
                 }
             }
-            Step::Publish { from, count } => {
-                for _ in 0..count {
-                    let subscribers =
-                        (0..NODES).flat_map(|it| [Party::Topic(it), Party::Pattern(it)]);
-                    let note = self.journal.send(Party::Node(from), subscribers);
-                    self.cluster.publish(from, note).await?;
-                }
-                // These subscribe with `WhenFull::Miss`.
-                (0..NODES).for_each(|node| self.journal.excuse(Party::Pattern(node)));
-            }
+            Step::Publish { from, count } => self.publish(from, count).await?,
             Step::Broadcast { from, count } => {
                 for _ in 0..count {
                     let note =
@@ -267,6 +258,17 @@ impl<C: Cluster> Run<'_, C> {
             }
             Step::FinishStartup => {}
         }
+        Ok(())
+    }
+
+    async fn publish(&mut self, from: usize, count: usize) -> Outcome {
+        for _ in 0..count {
+            let subscribers = (0..NODES).flat_map(|it| [Party::Topic(it), Party::Pattern(it)]);
+            let note = self.journal.send(Party::Node(from), subscribers);
+            self.cluster.publish(from, note).await?;
+        }
+        // These subscribe with `WhenFull::Miss`.
+        (0..NODES).for_each(|node| self.journal.excuse(Party::Pattern(node)));
         Ok(())
     }
 

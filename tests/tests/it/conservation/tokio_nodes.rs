@@ -102,7 +102,10 @@ impl Cluster for TokioNodes {
         let journal = self.journal.clone();
         node.register_function("write", move |note: Note| {
             let journal = journal.clone();
-            async move { Ok::<_, ()>(journal.on_handled(note, me, 0)) }
+            async move {
+                journal.on_handled(note, me, 0);
+                Ok::<_, ()>(())
+            }
         })?;
         let journal = self.journal.clone();
         node.register_function("read", move |note: Note| {

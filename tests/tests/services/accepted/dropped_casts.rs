@@ -6,7 +6,6 @@ use partisan_proto::interface::SpawnOptions as CoreSpawnOptions;
 use partisan_proto::processes::Input as CoreInput;
 use partisan_proto::{ChannelId, Contact, ExitReason, ProcessName, Signal};
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_tokio::Node;
 use partisan_tokio::behaviour::{
     AsyncContext, AsyncServer, AsyncServerProcess, Info, Messages, Protocol, ServerRef,
     StartOptions,
@@ -16,6 +15,7 @@ use partisan_tokio::operations::LossCause;
 use partisan_tokio::process::{Input, SpawnOptions};
 use partisan_tokio::settings::Config;
 use partisan_tokio::testing::LocalCluster;
+use partisan_tokio::{CallOptions, Node, ProcessId};
 use serde::{Deserialize, Serialize};
 
 use crate::support::{Outcome, SECOND, cluster_with, pass};
@@ -215,4 +215,39 @@ fn in_an_endpoint_the_monitor_fires_before_the_reply() -> Outcome {
         assert_eq!(network[node].receive(bystander).is_some(), tells_all);
     }
     Ok(())
+}
+
+/// Replies to a call once the process in it has exited.
+#[derive(Debug)]
+struct Standby;
+
+impl Protocol for Standby {
+    type Call = ProcessId;
+    type Reply = ExitReason;
+    type Cast = ();
+}
+
+impl AsyncServer for Standby {
+    async fn handle_call(&mut self, primary: ProcessId, cx: &AsyncContext) -> ExitReason {
+        cx.ended(primary).await
+    }
+}
+
+#[test]
+fn a_server_that_awaits_an_exit_goes_on_waiting() {
+    Sweep::new(0..2).run(async |simulation| -> Outcome {
+        let (cluster, archive) = start(&simulation, Archive::default()).await?;
+        let sender = cluster.node(simulation.seed() as usize);
+        let server = archive.process().unwrap();
+        let standby = sender
+            .start_server_with(StartOptions::default(), AsyncServerProcess::of_async(Standby))
+            .await?;
+        let reason = standby.send_request(&server, CallOptions::default()).await?;
+        pass(SECOND).await;
+
+        assert_eq!(confirm(sender, &ServerRef::new(server), &New::Delete).await?, None);
+        cluster.node(0).exit(server, ExitReason::Kill).await?;
+        assert_eq!(reason.answer().await?, ExitReason::Killed);
+        Ok(())
+    });
 }

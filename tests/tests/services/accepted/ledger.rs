@@ -1,12 +1,15 @@
 //! What the ledger of losses counts beyond the random programs of `it/conservation`: faults of the network, and the
 //! bounds of a starting node.
 
+use std::sync::{Arc, Mutex};
+
 use bytes::Bytes;
 use partisan_sim::services::Sweep;
 use partisan_tokio::messaging::{Broadcast, Overflow};
 use partisan_tokio::operations::LossCause;
+use partisan_tokio::process::SpawnOptions;
 use partisan_tokio::settings::Config;
-use partisan_tokio::{Node, SendOptions};
+use partisan_tokio::{CallOptions, Node, SendOptions};
 
 use crate::support::{MINUTE, Outcome, SECOND, cluster, cluster_with, pass};
 
@@ -15,14 +18,13 @@ fn losses(node: &Node) -> Vec<(LossCause, u64)> {
 }
 
 #[test]
-fn a_crash_of_a_peer_is_one_doubt_and_its_shutdown_is_none() {
+fn a_crash_of_a_peer_is_one_doubt_and_its_shutdown_is_no_fault() {
     Sweep::new(0..4).run(async |simulation| -> Outcome {
         let cluster = cluster(&simulation, 2).await?;
         let (sender, receiver) = (cluster.node(0), cluster.node(1));
         for _ in 0..10 {
             sender.send(receiver.id(), "text", &SendOptions::default()).await?;
         }
-        pass(SECOND).await;
 
         let crashes = simulation.seed() % 2 == 0;
         if crashes {
@@ -31,7 +33,8 @@ fn a_crash_of_a_peer_is_one_doubt_and_its_shutdown_is_none() {
             _ = receiver.shutdown().await
         }
         pass(MINUTE).await;
-        assert_eq!(losses(sender), Vec::from_iter(crashes.then_some((LossCause::BrokenLane, 1))));
+        let cause = if crashes { LossCause::BrokenLane } else { LossCause::ClosedLane };
+        assert_eq!(losses(sender), [(cause, 1)]);
 
         let line = |it: &&str| {
             it.starts_with("partisan_messages_lost_total{") && it.contains("cause=\"broken_lane\"")
@@ -77,7 +80,7 @@ fn a_subscriber_learns_of_the_broadcasts_that_its_starting_node_could_not_hold()
         let cluster = cluster_with(&simulation, 2, config).await?;
         let payload = Bytes::from(vec![0; 512 << 10]);
         for _ in 0..COUNT {
-            cluster.node(0).broadcast_bytes("default", payload.clone()).await?;
+            cluster.node(0).broadcast_bytes("default", Bytes::new(), payload.clone()).await?;
         }
         pass(MINUTE).await;
 
@@ -92,6 +95,90 @@ fn a_subscriber_learns_of_the_broadcasts_that_its_starting_node_could_not_hold()
         }
         assert_eq!((received, missed), (128, COUNT - 128));
         assert_eq!(losses(cluster.node(1)), [(LossCause::BroadcastMissed, missed)]);
+        Ok(())
+    });
+}
+
+#[test]
+fn broadcasts_without_a_subscriber_displace_no_held_message_and_are_no_fault() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let mut config = Config::default();
+        config.processes.hold_until_started = true;
+        let cluster = cluster_with(&simulation, 2, config).await?;
+        let (sender, receiver) = (cluster.node(0), cluster.node(1));
+        let payload = Bytes::from(vec![0; 512 << 10]);
+        for _ in 0..60 {
+            sender.broadcast_bytes("default", Bytes::new(), payload.clone()).await?;
+        }
+        pass(MINUTE).await;
+        let options = SendOptions::default().destination("jobs")?;
+        for _ in 0..100 {
+            sender.send(receiver.id(), &payload, &options).await?;
+        }
+        pass(MINUTE).await;
+
+        let mut jobs = receiver.register("jobs")?;
+        for _ in 0..100 {
+            jobs.recv().await.unwrap();
+        }
+        receiver.finish_startup();
+        pass(SECOND).await;
+        assert_eq!(losses(receiver), [(LossCause::NoSubscriber, 60)]);
+        Ok(())
+    });
+}
+
+#[test]
+fn held_casts_to_several_functions_keep_the_order_of_their_key() {
+    Sweep::new(0..2).run(async |simulation| -> Outcome {
+        let mut config = Config::default();
+        config.processes.hold_until_started = true;
+        let cluster = cluster_with(&simulation, 2, config).await?;
+        let (sender, receiver) = (cluster.node(0), cluster.node(1));
+        let log = Arc::new(Mutex::new(Vec::new()));
+        let register = |name| {
+            let log = Arc::clone(&log);
+            receiver.register_function(name, move |number: u32| {
+                log.lock().unwrap().push(number);
+                async { Ok::<_, ()>(()) }
+            })
+        };
+        let cast = async |name, key, number: u32| {
+            sender
+                .rpc_cast(receiver.id(), name, &number, CallOptions::default().key(key))
+                .await
+                .unwrap();
+            pass(SECOND).await;
+        };
+
+        cast("set", 7, 1).await;
+        cast("delete", 7, 2).await;
+        cast("set", 7, 3).await;
+        register("set")?;
+        cast("set", 7, 4).await;
+        cast("set", 8, 100).await;
+        register("delete")?;
+        cast("set", 7, 5).await;
+        assert_eq!(*log.lock().unwrap(), [1, 100, 2, 3, 4, 5]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_follower_of_a_group_that_is_dropped_loses_nothing() {
+    Sweep::new(0..4).run(async |simulation| -> Outcome {
+        let cluster = cluster(&simulation, 1).await?;
+        let node = cluster.node(0);
+        let group = node.group("lobby").await?;
+        let member = node.attach(SpawnOptions::default()).await?;
+        for _ in 0..10 {
+            let follower = group.follow().await?;
+            group.join(member.id()).await?;
+            drop(follower);
+            group.leave(member.id()).await?;
+        }
+        pass(SECOND).await;
+        assert_eq!(losses(node), []);
         Ok(())
     });
 }

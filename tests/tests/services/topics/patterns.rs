@@ -147,26 +147,20 @@ fn a_blocked_subscriber_keeps_nothing_from_the_topics_and_patterns_of_other_node
     Sweep::new(0..2).run(async |simulation| -> Outcome {
         let cluster = cluster(&simulation, 3).await?;
         let topic = cluster.node(0).topic::<Bytes>("prices/eu").await?;
-        let options = || SpawnOptions::default().mailbox(4, LARGE);
-        let blocker = cluster.node(1).attach(options()).await?;
-        match BLOCKED[simulation.seed() as usize] {
-            "prices/eu" => {
-                cluster
-                    .node(1)
+        let options = SpawnOptions::default().mailbox(4, LARGE);
+        let blocker = cluster.node(1);
+        let _subscriber: Box<dyn Send> = match BLOCKED[simulation.seed() as usize] {
+            "prices/eu" => Box::new(
+                blocker
                     .topic::<Bytes>("prices/eu")
                     .await?
-                    .subscribe_process(blocker.id(), WhenFull::Wait)
-                    .await?
-            }
-            text => {
-                cluster
-                    .node(1)
-                    .pattern(text)
-                    .await?
-                    .subscribe_process(blocker.id(), WhenFull::Wait)
-                    .await?
-            }
-        }
+                    .subscribe_with(WhenFull::Wait, options)
+                    .await?,
+            ),
+            text => Box::new(
+                blocker.pattern(text).await?.subscribe_with(WhenFull::Wait, options).await?,
+            ),
+        };
         pass(2 * SECOND).await;
         while timeout(SECOND, topic.publish(&vec![0; LARGE].into())).await.is_ok() {}
 

@@ -446,10 +446,14 @@ impl AsyncContext {
         self.signal(begin, |cx, number| cx.cancel_timer(number)).await;
     }
 
-    /// Waits until a process exits, and returns its exit reason.
+    /// Waits until a process exits, and returns its exit reason. That is `NoConnection` if the session with its node
+    /// ends first.
     pub async fn ended(&self, process: impl Into<Target>) -> ExitReason {
         let target = process.into();
-        match self.signal(move |cx| cx.monitor(target), |cx, number| cx.demonitor(number)).await {
+        match self
+            .signal(move |cx| cx.monitor_in_session(target), |cx, number| cx.demonitor(number))
+            .await
+        {
             Signal::Down { reason, .. } => reason,
             _ => ExitReason::NoProcess,
         }
