@@ -46,7 +46,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///    one that has made no progress for 5 s, or for its `Shutdown` timeout if that is longer and it is saving. Nor
 ///    for a server that senders are flooding, unless it traps exits. A link does not pass `Shutdown` or `Killed` on to a process that does not trap exits.
 /// 4. **The library's servers** exit, within 5 s. Until then they have renewed and released leases.
-/// 5. **The node's output** is sent and acknowledged, unless it has not shrunk for 5 s.
+/// 5. **The node's output** is sent and acknowledged, unless it has not shrunk for 5 s. Expiries do not count.
 /// 6. **The goodbye** ends the sessions. A node that retires leaves its cluster before that.
 ///
 /// | From | What is cut |
@@ -88,7 +88,15 @@ enum Phase {
     Handlers { draining: Draining, timeout: Duration, queued_casts: Shrinking<1> },
     Processes { casts_until: Instant },
     Services { until: Instant },
-    Unsent(Shrinking<4>),
+    Unsent(OutputProgress),
+}
+
+/// When the node's output last shrank. A message that expires does not count.
+#[derive(Debug)]
+struct OutputProgress {
+    counts: Shrinking<4>,
+    /// How many messages were acknowledged, and how many were not, when the last acknowledgment came.
+    at_last_ack: Option<(u64, usize)>,
 }
 
 /// The lowest values of some counts, and when one of them last fell.
@@ -149,6 +157,19 @@ impl<const N: usize> Shrinking<N> {
             self.since = now;
         }
         now.since(self.since)
+    }
+}
+
+impl OutputProgress {
+    const fn new(now: Instant) -> Self {
+        Self { counts: Shrinking::new(now), at_last_ack: None }
+    }
+
+    fn stalled_for(&mut self, now: Instant, counts: [usize; 4], acknowledged: u64) -> Duration {
+        let [bytes, waiting, unacknowledged, broadcasts] = counts;
+        self.at_last_ack.take_if(|(before, _)| *before != acknowledged);
+        let (_, unacknowledged) = *self.at_last_ack.get_or_insert((acknowledged, unacknowledged));
+        self.counts.stalled_for(now, [bytes, waiting, unacknowledged, broadcasts])
     }
 }
 
@@ -352,7 +373,9 @@ impl Stop {
                 let until = now + grace.min(PROCESS_GRACE);
                 Phase::Services { until: until.min(self.schedule.thirds_after_kill(1)) }
             }
-            Phase::Services { .. } if self.running.is_empty() => Phase::Unsent(Shrinking::new(now)),
+            Phase::Services { .. } if self.running.is_empty() => {
+                Phase::Unsent(OutputProgress::new(now))
+            }
             Phase::Services { until } if now >= *until => {
                 self.due.extend(self.running.keys().copied().map(Due::Kill));
                 return Advance::Again;
@@ -367,7 +390,8 @@ impl Stop {
                 let timeout = flush_deadline.min(grace);
                 let timeout = if bytes > 0 { timeout - timeout / 5 } else { timeout };
                 if counts != [0; 4]
-                    && output.stalled_for(now, counts) < timeout
+                    && output.stalled_for(now, counts, node.counters().delivery.acknowledged)
+                        < timeout
                     && now < self.schedule.thirds_after_kill(2)
                 {
                     return Advance::Wait;

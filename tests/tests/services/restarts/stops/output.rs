@@ -53,3 +53,22 @@ fn the_node_gives_up_on_a_silent_peer_and_reports_what_is_left() {
         Ok(())
     });
 }
+
+#[test]
+fn messages_that_expire_do_not_prolong_the_wait_for_a_dead_peer() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let cluster = cluster(&simulation, 2).await?;
+        let (sender, receiver) = (cluster.node(0), cluster.node(1).id());
+        cluster.kill(1).await;
+        for _ in 0..120 {
+            drop(sender.begin_reliable(SendReliable::new(receiver, Bytes::new())).await?);
+            pass(SECOND).await;
+        }
+
+        let began = Instant::now();
+        sender.shutdown().await;
+        assert!(began.elapsed() < 6 * SECOND, "{:?}", began.elapsed());
+        assert!(!sender.shutdown_report().unwrap().is_clean());
+        Ok(())
+    });
+}
