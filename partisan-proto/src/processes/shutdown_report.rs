@@ -58,7 +58,9 @@ impl fmt::Display for ShutdownReport {
 
         f.write_str("the shutdown could not finish everything in time")?;
         if self.killed_processes > 0 {
-            let labels = self.killed_labels.join("`, `");
+            // A label may be a user's text, and the report is one line.
+            let is_special = |it: char| it.is_control() || matches!(it, '\u{2028}' | '\u{2029}');
+            let labels = self.killed_labels.join("`, `").replace(is_special, "\u{fffd}");
             write!(f, "; killed processes: {} (`{labels}`)", self.killed_processes)?;
         }
         for (count, what) in [
@@ -82,5 +84,20 @@ impl fmt::Display for ShutdownReport {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString;
+
+    use super::*;
+
+    #[test]
+    fn a_label_cannot_break_the_line_of_the_report() {
+        let mut report = ShutdownReport::default();
+        report.on_killed(|| "eve\r\n\u{2028}\u{1b}[2K".into());
+        let text = report.to_string();
+        assert!(text.ends_with("(`eve\u{fffd}\u{fffd}\u{fffd}\u{fffd}[2K`)"), "{text}");
     }
 }
