@@ -38,6 +38,11 @@ pub(super) struct Unconfirmed {
 }
 
 impl Unconfirmed {
+    /// Adds the messages that the driver has sent on its fast path.
+    pub(super) fn ask_driver(&mut self, cx: &Context<'_>, lane: ConnectionId) {
+        self.has_unprobed |= cx.receivers.as_ref().is_some_and(|it| it.take_sent_messages(lane));
+    }
+
     /// Returns whether to send a probe.
     const fn begin_probe(&mut self) -> bool {
         let is_due = self.has_unprobed && !self.has_probed;
@@ -68,8 +73,7 @@ impl Connections {
         }
 
         // What the driver reports now is in its queue, and so ahead of the probe.
-        open.unconfirmed.has_unprobed |=
-            cx.receivers.as_ref().is_some_and(|driver| driver.take_sent_messages(lane));
+        open.unconfirmed.ask_driver(cx, lane);
         if open.unconfirmed.begin_probe() {
             let monitor = MonitorId { owner: PROBE_OWNER, number: lane.as_u64() };
             let probe = ProcessMessage::Down { monitor, reason: ExitReason::NoProcess };
@@ -99,9 +103,9 @@ pub(super) fn record_doubt(
     open: &OpenConnection,
     is_graceful: bool,
 ) {
-    let has_sent = cx.receivers.as_ref().is_some_and(|driver| driver.take_sent_messages(lane));
-    cx.losses
-        .record(LossCause::of_lane(is_graceful), (has_sent || !open.unconfirmed.is_clean()).into());
+    let mut messages = open.unconfirmed;
+    messages.ask_driver(cx, lane);
+    cx.losses.record(LossCause::of_lane(is_graceful), (!messages.is_clean()).into());
 }
 
 /// Reports the close of a lane within a live session, unless the lane is clean.

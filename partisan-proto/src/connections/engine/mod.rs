@@ -187,6 +187,8 @@ impl Engine {
         {
             session.update_lanes(cx, Input::Closed { connection });
             cx.change(Change::LaneClosed { node, connection });
+            let is_graceful = true;
+            unconfirmed::record_doubt(cx, connection, open, is_graceful);
             return self.close_if_drained(cx, node);
         }
         if slot.is_membership() {
@@ -226,6 +228,12 @@ impl Engine {
     ) {
         let Some(session) = self.peers.session_mut(node) else { return };
         session.drain(cx, reason, timeout);
+        // The driver may have forgotten a lane by the time that it reports its close.
+        for lane in session.open_lanes() {
+            if let Some(open) = self.table.open_mut(lane) {
+                open.unconfirmed.ask_driver(cx, lane);
+            }
+        }
 
         let dials: Vec<_> = session.dialing_lanes().collect();
         for id in dials {
