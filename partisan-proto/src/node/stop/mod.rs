@@ -17,6 +17,7 @@ pub use self::schedule::{SHUTDOWN_GRACE, StopLimits};
 use self::turns::{Turn, Turns};
 pub use self::view::{StopView, Unsent};
 use crate::interface::{ProcessAct, Signal};
+use crate::node::Node;
 use crate::processes::behaviour::Report;
 use crate::processes::host::{
     HANDOVER_GRACE, HandoverLimits, PROCESS_GRACE, ProcessKind, QUEUED_STOP, Role, ShutdownReport,
@@ -165,11 +166,23 @@ impl OutputProgress {
         Self { counts: Shrinking::new(now), at_last_ack: None }
     }
 
-    fn stalled_for(&mut self, now: Instant, counts: [usize; 4], acknowledged: u64) -> Duration {
+    /// Whether output is left, and has shrunk within the timeout.
+    fn is_shrinking(
+        &mut self,
+        now: Instant,
+        counts: [usize; 4],
+        node: &Node,
+        timeout: Duration,
+    ) -> bool {
         let [bytes, waiting, unacknowledged, broadcasts] = counts;
+        let acknowledged = node.counters().delivery.acknowledged;
         self.at_last_ack.take_if(|(before, _)| *before != acknowledged);
         let (_, unacknowledged) = *self.at_last_ack.get_or_insert((acknowledged, unacknowledged));
-        self.counts.stalled_for(now, [bytes, waiting, unacknowledged, broadcasts])
+
+        // A full send queue gets the last fifth of its time after the goodbye.
+        let timeout = if bytes > 0 { timeout - timeout / 5 } else { timeout };
+        counts != [0; 4]
+            && self.counts.stalled_for(now, [bytes, waiting, unacknowledged, broadcasts]) < timeout
     }
 }
 
@@ -386,12 +399,7 @@ impl Stop {
                 let Unsent { bytes, calls } = view.unsent();
                 let (waiting, unacknowledged, broadcasts) = node.output_backlog();
                 let counts = [bytes, calls + waiting, unacknowledged, broadcasts];
-                // A full send queue gets the last fifth of its time after the goodbye.
-                let timeout = flush_deadline.min(grace);
-                let timeout = if bytes > 0 { timeout - timeout / 5 } else { timeout };
-                if counts != [0; 4]
-                    && output.stalled_for(now, counts, node.counters().delivery.acknowledged)
-                        < timeout
+                if output.is_shrinking(now, counts, node, flush_deadline.min(grace))
                     && now < self.schedule.thirds_after_kill(2)
                 {
                     return Advance::Wait;

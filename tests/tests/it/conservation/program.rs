@@ -245,13 +245,7 @@ impl<C: Cluster> Run<'_, C> {
                 }
             }
             Step::Publish { from, count } => self.publish(from, count).await?,
-            Step::Broadcast { from, count } => {
-                for _ in 0..count {
-                    let note =
-                        self.journal.send(Party::Node(from), (0..NODES).map(Party::Broadcasts));
-                    self.cluster.broadcast(from, note).await?;
-                }
-            }
+            Step::Broadcast { from, count } => self.broadcast(from, count).await?,
             Step::FinishStartup if self.is_starting => {
                 self.is_starting = false;
                 self.cluster.finish_startup(LATE).await?;
@@ -269,6 +263,14 @@ impl<C: Cluster> Run<'_, C> {
         }
         // These subscribe with `WhenFull::Miss`.
         (0..NODES).for_each(|node| self.journal.excuse(Party::Pattern(node)));
+        Ok(())
+    }
+
+    async fn broadcast(&mut self, from: usize, count: usize) -> Outcome {
+        for _ in 0..count {
+            let note = self.journal.send(Party::Node(from), (0..NODES).map(Party::Broadcasts));
+            self.cluster.broadcast(from, note).await?;
+        }
         Ok(())
     }
 
