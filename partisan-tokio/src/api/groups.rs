@@ -4,26 +4,23 @@ mod any_member;
 mod sending;
 mod shared_list;
 
-use std::iter;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
-use partisan_proto::internals::types::ordered::OrderedMap;
 use partisan_proto::processes::behaviour::{GenServer, ServerProcess, ServerRef};
 use partisan_proto::processes::client::{self, GlobalName, Request, ServiceError};
 use partisan_proto::processes::groups::{
-    GROUP_SERVER, GroupChange, GroupCounts, GroupServer, MAX_JOINED, MAX_VALUE_BYTES, MAX_WAITING,
-    MemberChange, ValueError,
+    GROUP_SERVER, GroupCounts, GroupServer, MAX_JOINED, MAX_VALUE_BYTES, MAX_WAITING, MemberChange,
+    ValueError,
 };
-use partisan_proto::types::{CallError, Failure, NameError, Target, read_whole};
+use partisan_proto::types::{CallError, Failure, NameError, Target};
 use partisan_proto::{ProcessId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::task::coop;
 
 use super::client::of_call;
@@ -37,11 +34,6 @@ use crate::types::sync::Mutex;
 use crate::{Node, SendError};
 
 pub use any_member::AnyMember;
-
-/// [`Group::follow`] rate-limits its updates for a group with more members than this.
-const LARGE_GROUP: usize = 1 << 10;
-/// The delay between updates, per member. An update scans all members in a fraction of this time.
-const UPDATE_DELAY_PER_MEMBER: Duration = Duration::from_nanos(250);
 
 /// A cluster-wide group of processes (Erlang's `pg`). See [`partisan_proto::processes::groups`] for
 /// its guarantees.
@@ -361,15 +353,10 @@ impl Group {
         Ok(MemberChanges(process))
     }
 
-    /// Returns a watch channel with the group's current processes, sorted by identifier
-    /// (`pg:monitor/1`). The channel closes when the node stops.
+    /// Like [`Group::follow_shared`], with a list of its own (`pg:monitor/1`).
     ///
     /// **Each call keeps its own copy of the list,** at 24 to 48 bytes for each member. So 10,000 followers
-    /// of 10,000 members take up to 4.8 GB. Prefer [`Group::follow_shared`].
-    ///
-    /// Call this once per task, because clones of one receiver wake in random order, which makes
-    /// simulations nondeterministic. Updates for a large group are rate-limited, to one every 16 ms
-    /// at 65,000 members. Use [`Group::changes`] for incremental changes.
+    /// of 10,000 members take up to 4.8 GB. Use [`Group::changes`] for incremental changes.
     ///
     /// ```
     /// # async fn doc(group: partisan_tokio::Group) -> Result<(), Box<dyn std::error::Error>> {
@@ -384,11 +371,10 @@ impl Group {
     /// # Errors
     /// [`GroupError`].
     pub async fn follow(&self) -> Result<watch::Receiver<Vec<ProcessId>>, GroupError> {
-        let (begin, started) = oneshot::channel();
-        let group = self.group.clone();
-        let follower = self.pubsub.node()?.spawn(|process| follow(process, group, begin)).await;
-        follower.map_err(ServerStartError::from)?;
-        started.await.map_err(|_| RequestError::Stopped)?
+        let mut shared = self.follow_shared().await?;
+        let (sender, receiver) = watch::channel(shared.borrow_and_update().to_vec());
+        self.pubsub.node()?.driver.runtime.spawn(copy_lists(shared, sender));
+        Ok(receiver)
     }
 
     async fn ask<T>(&self, request: Request<T>) -> Result<T, GroupError> {
@@ -433,57 +419,15 @@ impl Stream for MemberChanges {
     }
 }
 
-type Followed = Result<watch::Receiver<Vec<ProcessId>>, GroupError>;
-
-/// Applies a group's changes to a watch channel until all its receivers are dropped.
-async fn follow(mut process: Process, group: client::Group, begin: oneshot::Sender<Followed>) {
-    let mut present = match process.node().call_groups(group.watch(process.id())).await {
-        Ok(present) => present,
-        // The send fails only if the caller has dropped its future.
-        Err(error) => return drop(begin.send(Err(error))),
-    };
-    present.sort_unstable();
-    let (sender, receiver) = watch::channel(present);
-    _ = begin.send(Ok(receiver));
-
-    loop {
-        let input = tokio::select! {
-            biased;
-            () = sender.closed() => break,
-            input = process.receive() => input,
-        };
-        let Some(input) = input else { return };
-
-        let inputs = iter::once(input).chain(iter::from_fn(|| process.try_receive()));
-        let changes = inputs.filter_map(|input| read_whole::<GroupChange>(input.payload()?).ok());
-        // Keep only the latest change for each process: whether it joined or left.
-        let mut latest = OrderedMap::new();
-        latest.extend(changes.map(|change| (change.process, change.joined)));
-        if !latest.is_empty() {
-            sender.send_modify(|present| {
-                // Remove every changed process by walking both sorted lists, then add the joiners.
-                let mut changed = latest.keys().peekable();
-                present.retain(|process| {
-                    while changed.next_if(|changed| *changed < process).is_some() {}
-                    changed.peek() != Some(&process)
-                });
-                let joiners = latest.iter().filter(|(_, joined)| **joined);
-                present.extend(joiners.map(|(process, _)| *process));
-                // The stable sort merges the two sorted runs in one pass.
-                present.sort();
-            });
-        }
-
-        // Throttle the updates of a large group, because each one takes linear time.
-        let members = sender.borrow().len();
-        if members > LARGE_GROUP {
-            tokio::time::sleep(UPDATE_DELAY_PER_MEMBER * members as u32).await;
-        }
+/// Copies each new list of a shared follower, until either channel closes.
+async fn copy_lists(
+    mut from: watch::Receiver<Arc<[ProcessId]>>,
+    to: watch::Sender<Vec<ProcessId>>,
+) {
+    while tokio::select! { biased; () = to.closed() => false, it = from.changed() => it.is_ok() } {
+        let list = from.borrow_and_update().clone();
+        to.send_modify(|copy| list[..].clone_into(copy));
     }
-
-    // Changes that it left behind would count as lost messages.
-    _ = process.node().call_groups(group.unwatch(process.id())).await;
-    while process.try_receive().is_some() {}
 }
 
 pub(super) fn to_group_error(error: ServiceError) -> GroupError {

@@ -89,11 +89,6 @@ impl Group {
         of_group(GroupCall::Watch(self.name.clone(), process), processes)
     }
 
-    /// Ends a [`Group::watch`].
-    pub fn unwatch(&self, process: ProcessId) -> Request<()> {
-        of_group(GroupCall::Unwatch(self.name.clone(), process), done)
-    }
-
     /// Gets the number of members on all nodes.
     pub fn count(&self) -> Request<usize> {
         of_members(MemberRequest::Count(self.name.clone()), |_, reply| match reply {

@@ -14,12 +14,14 @@ use partisan_proto::processes::groups::{GroupServer, MemberChange};
 use tokio::sync::{oneshot, watch};
 use tokio::task::coop;
 
-use super::{Group, GroupError, LARGE_GROUP};
+use super::{Group, GroupError};
 use crate::behaviour::ServerStartError;
 use crate::calls::RequestError;
 use crate::driver::services::{MemberList, NewFollower, NewFollowers};
 use crate::process::{Input, Process};
 
+/// The updates are rate-limited if there are more members and followers than this.
+const LARGE_GROUP: usize = 1 << 10;
 /// The delay after an update, for each member and each follower.
 const UPDATE_DELAY: Duration = Duration::from_nanos(500);
 /// More than the size of any change, with its member's value.
