@@ -54,16 +54,17 @@ pub struct ProcessConfig {
     ///   any function call without a timeout.
     /// - All items of a name are released at once, so the limits of its mailbox and of running functions
     ///   can still refuse calls.
-    /// - The broadcasts of a handler wait for its first subscriber. They are the first to go beyond the bound, and
-    ///   it then gets `Missed`.
-    /// - A request to a function also waits for the held ones with its ordering key.
+    /// - The broadcasts of a handler wait for its first subscriber. At the bound, the node drops them first, and
+    ///   that subscriber gets `Missed`.
+    /// - A request to a function also waits for the held ones with its ordering key. At the bound, the node drops those.
     /// - The library's names, aliases, acknowledged and monotonic messages, and whatever the node
     ///   sends to itself are never held.
     /// - The node holds up to 64 MiB for up to 4,096 names, and counts at least 1 KiB for each item.
     ///   Beyond that, the name with the longest queue loses its newest items. Its monitors then fire and its
     ///   calls fail, with `NoProcess`, until it is registered. It still gets its older messages.
     pub hold_until_started: bool,
-    /// Like `hold_until_started`, but only for casts, `rpc_cast`s, messages and broadcasts. A `Service` sets it,
+    /// Like `hold_until_started`, but only for casts, `rpc_cast`s, messages and broadcasts, and for calls that must
+    /// begin after a held `rpc_cast`. A `Service` sets it,
     /// because it always announces its start. It is no key of a settings file.
     #[serde(skip)]
     pub hold_messages_until_started: bool,

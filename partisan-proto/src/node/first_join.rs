@@ -36,6 +36,10 @@ pub(super) struct FirstJoin {
 }
 
 impl FirstJoin {
+    pub(super) const fn set_expecting(&mut self, is_expecting: bool) {
+        self.expects_contacts = is_expecting;
+    }
+
     pub(super) const fn is_over(&self) -> bool {
         self.is_over
     }

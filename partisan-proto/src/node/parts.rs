@@ -120,8 +120,9 @@ impl Parts<'_> {
             Event::ReceiverFull { node, receiver } => {
                 self.transport.connections.send_flow_control(cx, node, FlowMessage::Hold(receiver));
             }
-            Event::ReceiverReady { node, receiver: it } => {
-                self.transport.connections.send_flow_control(cx, node, FlowMessage::Resume(it));
+            Event::ReceiverReady { node, receiver } => {
+                let resume = FlowMessage::Resume(receiver);
+                self.transport.connections.send_flow_control(cx, node, resume);
             }
 
             Event::Reseeded { seed } => {
@@ -155,9 +156,7 @@ impl Parts<'_> {
             Event::JoinSeed { ticket, command } => self.on_join_seed(cx, ticket, *command),
             Event::CancelJoin { ticket, address } => self.on_cancel_join(cx, ticket, &address),
             Event::DiscoveryStarted => self.transport.connections.announce_discovery(cx),
-            Event::ContactsExpected { is_expecting } => {
-                self.first_join.expects_contacts = is_expecting;
-            }
+            Event::ContactsExpected { is_expecting } => self.first_join.set_expecting(is_expecting),
 
             // `Node::handle_event` handles these itself.
             Event::Wake | Event::DialedAddress { .. } | Event::ProcessesStopping => {}

@@ -13,7 +13,7 @@ const CAUSES: usize = LossCause::ALL.len();
 /// Why a node has dropped a message of the application after a send had accepted it.
 ///
 /// A full mailbox, lane or queue makes a sender wait, or fails its send. These are all the other cases. Each is a
-/// [fault](Self::is_fault), or follows from a choice of the application. A message counts on the node that drops it.
+/// [fault](Self::is_fault), or follows from a choice, such as a setting or a shutdown. A message counts on the node that drops it.
 /// A call, or a `Group::offer`, counts nowhere, because its sender gets the error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
@@ -117,7 +117,7 @@ impl LossCause {
         Self::Injected,
     ];
 
-    /// Whether an operator should learn of it. The other causes follow from a choice of the application.
+    /// Whether an operator should learn of it. The other causes follow from a choice.
     #[must_use]
     pub const fn is_fault(self) -> bool {
         (self as usize) < Self::NoSubscriber as usize

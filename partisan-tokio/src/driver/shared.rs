@@ -295,16 +295,19 @@ impl LoopQueues {
 
 impl Driver {
     /// Creates the driver for a core, the sender for its first handle, and the event loop's queues.
+    #[expect(clippy::too_many_lines, reason = "one line for each field")]
     pub(super) fn new(
         core: &partisan_proto::Node,
         prepared: Prepared,
     ) -> (Arc<Self>, mpsc::Sender<LoopRequest>, LoopQueues) {
         let Prepared { limits, machine, disk, tls, recovered, state_dir, claim, .. } = prepared;
-        let (room, send_gate) = (Arc::new(Semaphore::new(limits.loop_bytes)), SendGate::default());
+        let room = Arc::new(Semaphore::new(limits.loop_bytes));
+        let send_gate = SendGate::default();
         let (queues, events, requests, sender) = LoopQueues::open(&send_gate);
 
         let Instance { node, incarnation: birth } = core.instance();
-        let (config, losses) = (Arc::clone(core.config()), core.loss_ledger());
+        let config = Arc::clone(core.config());
+        let losses = core.loss_ledger();
         let driver = Self {
             published: ArcSwap::from_pointee(Published::first(core)),
             version: watch::Sender::new(0),

@@ -123,7 +123,9 @@ impl Processes {
 
     /// Holds an item if it must wait for its name. Returns it otherwise.
     pub(crate) fn hold(&mut self, cx: &Context<'_>, item: Early) -> Option<Early> {
-        let is_held = cx.config.processes.hold_until_started || item.is_message();
+        let is_held = cx.config.processes.hold_until_started
+            || item.is_message()
+            || self.early_mail.is_behind(&item);
         let name = (is_held && self.is_starting(cx)).then(|| item.addressee()).flatten();
         let has_process = |name: &Addressee| match name {
             Addressee::Receiver(name) => self.registry.names.contains_key(&**name),
@@ -174,10 +176,9 @@ impl EarlyMail {
     /// Releases the mail of a mailbox, a function or a subscription, which only the driver knows.
     pub(crate) fn on_registered(&mut self, name: Addressee) {
         let queue = self.queues.entry(name.clone()).or_default();
-        (queue.is_closed, queue.is_registered) = (true, true);
-        let keys = Vec::from_iter(queue.items.values().filter_map(Early::job_key));
+        queue.is_closed = true;
+        queue.is_registered = true;
         self.release_all(&name);
-        keys.into_iter().for_each(|key| self.release_jobs(key));
         if self.queues.len() - self.used_queues >= MAX_REGISTERED {
             self.finish_startup();
         }
@@ -189,7 +190,7 @@ impl EarlyMail {
         let Some(item) = position.and_then(|(name, at)| self.remove(&name, at)) else {
             return false;
         };
-        item.job_key().into_iter().for_each(|key| self.release_jobs(key));
+        self.release(self.next_job(&item).into_iter().collect());
         true
     }
 
@@ -221,8 +222,7 @@ impl EarlyMail {
             }
             self.used_queues += 1;
         }
-        let job_key = item.job_key();
-        let is_behind = job_key.is_some_and(|key| self.first_job(key).is_some());
+        let is_behind = self.is_behind(&item);
         let queue = self.queues.entry(name.clone()).or_default();
         if queue.is_closed && !(queue.is_registered && is_behind) {
             return Some(item);
@@ -234,7 +234,7 @@ impl EarlyMail {
         }
 
         self.last_position += 1;
-        if let Some(key) = job_key {
+        if let Some(key) = item.job_key() {
             self.jobs.insert((key, self.last_position), name.clone());
         }
         if let Some(key) = item.key() {
@@ -264,48 +264,64 @@ impl EarlyMail {
             queue.evicted += count;
             return self.remove(&name, newest).map(drop);
         }
-        let was_open = !mem::replace(&mut queue.is_closed, true);
 
-        let item = self.remove(&name, newest)?;
-        if was_open {
-            self.release_where(&name, &|item| !item.is_one_way());
+        // A request to a registered function would run out of order, so the one that it waits for goes instead.
+        let awaited = item.job_key().filter(|_| queue.is_registered);
+        let (position, name) =
+            awaited.and_then(|key| self.first_job(key)).unwrap_or((newest, name));
+        let queue = self.queues.get_mut(&name)?;
+        if !mem::replace(&mut queue.is_closed, true) {
+            self.release(self.select(&name, &|_, item| !item.is_one_way()));
         }
-        let job_key = item.job_key();
-        self.released.push_back(item);
-        job_key.into_iter().for_each(|key| self.release_jobs(key));
+        self.release([(position, name)].into_iter().collect());
         Some(())
     }
 
-    /// Releases the mail of a name, except for what has an ordering key.
+    /// Releases the mail of a name, except for the requests that wait for an earlier one with their key.
     fn release_all(&mut self, name: &Addressee) {
-        self.release_where(name, &|item| item.job_key().is_none());
+        self.release(self.select(name, &|position, item| {
+            let first = item.job_key().and_then(|key| self.first_job(key));
+            first.is_none_or(|(first, _)| first == position)
+        }));
         if let Some(queue) = self.queues.get_mut(name) {
             self.released.extend(queue.take_missed(name, LossCause::BroadcastMissed));
         }
     }
 
-    /// Releases the oldest requests with a key, up to the first whose function is not registered.
-    fn release_jobs(&mut self, key: JobKey) {
-        while let Some((name, position)) = self.first_job(key)
-            && self.queues.get(&name).is_some_and(|queue| queue.is_registered)
-            && let Some(item) = self.remove(&name, position)
-        {
-            self.released.push_back(item);
+    fn select(
+        &self,
+        name: &Addressee,
+        is_wanted: &dyn Fn(u64, &Early) -> bool,
+    ) -> OrderedMap<u64, Addressee> {
+        let items = self.queues.get(name).into_iter().flat_map(|queue| queue.items.iter());
+        let wanted = items.filter(|(position, item)| is_wanted(**position, item));
+        wanted.map(|(position, _)| (*position, name.clone())).collect()
+    }
+
+    /// Releases the items at these positions, and the requests that have waited only for them, in the order of arrival.
+    fn release(&mut self, mut due: OrderedMap<u64, Addressee>) {
+        while let Some((position, name)) = due.pop_first() {
+            if let Some(item) = self.remove(&name, position) {
+                due.extend(self.next_job(&item));
+                self.released.push_back(item);
+            }
         }
     }
 
-    fn first_job(&self, key: JobKey) -> Option<(Addressee, u64)> {
+    /// Whether a new item has the ordering key of one that is held.
+    fn is_behind(&self, item: &Early) -> bool {
+        item.job_key().is_some_and(|key| self.first_job(key).is_some())
+    }
+
+    /// The oldest request with the key of an item that has left, if its function is registered.
+    fn next_job(&self, item: &Early) -> Option<(u64, Addressee)> {
+        let next = self.first_job(item.job_key()?);
+        next.filter(|(_, name)| self.queues.get(name).is_some_and(|queue| queue.is_registered))
+    }
+
+    fn first_job(&self, key: JobKey) -> Option<(u64, Addressee)> {
         let ((first, position), name) = self.jobs.range((key, 0)..).next()?;
-        (*first == key).then(|| (name.clone(), *position))
-    }
-
-    fn release_where(&mut self, name: &Addressee, is_wanted: &dyn Fn(&Early) -> bool) {
-        let Some(queue) = self.queues.get(name) else { return };
-        let wanted = queue.items.iter().filter(|(_, item)| is_wanted(item));
-        for position in Vec::from_iter(wanted.map(|(position, _)| *position)) {
-            let item = self.remove(name, position);
-            self.released.extend(item);
-        }
+        (*first == key).then(|| (*position, name.clone()))
     }
 
     fn remove(&mut self, name: &Addressee, position: u64) -> Option<Early> {

@@ -132,7 +132,8 @@ fn broadcasts_without_a_subscriber_displace_no_held_message_and_are_no_fault() {
 fn held_casts_to_several_functions_keep_the_order_of_their_key() {
     Sweep::new(0..2).run(async |simulation| -> Outcome {
         let mut config = Config::default();
-        config.processes.hold_until_started = true;
+        config.processes.hold_until_started = simulation.seed() == 0;
+        config.processes.hold_messages_until_started = true;
         let cluster = cluster_with(&simulation, 2, config).await?;
         let (sender, receiver) = (cluster.node(0), cluster.node(1));
         let log = Arc::new(Mutex::new(Vec::new()));
@@ -154,18 +155,52 @@ fn held_casts_to_several_functions_keep_the_order_of_their_key() {
         cast("set", 7, 1).await;
         cast("delete", 7, 2).await;
         cast("set", 7, 3).await;
+        sender.rpc_cast(receiver.id(), "set", &50_u32, CallOptions::default()).await?;
+        pass(SECOND).await;
         register("set")?;
         cast("set", 7, 4).await;
         cast("set", 8, 100).await;
-        register("delete")?;
-        cast("set", 7, 5).await;
-        assert_eq!(*log.lock().unwrap(), [1, 100, 2, 3, 4, 5]);
+        let options = CallOptions::default().key(7).timeout(MINUTE);
+        let call = sender.rpc::<u32, ()>(receiver.id(), "set", &5, options);
+        let (reply, registered) = tokio::join!(biased; call, async {
+            pass(SECOND).await;
+            register("delete")
+        });
+        reply.and(Ok(registered))??;
+        assert_eq!(*log.lock().unwrap(), [1, 50, 100, 2, 3, 4, 5]);
         Ok(())
     });
 }
 
 #[test]
-fn a_follower_of_a_group_that_is_dropped_loses_nothing() {
+fn beyond_the_bound_the_cast_that_blocks_a_key_goes_and_the_others_keep_their_order() {
+    Sweep::new(0..1).once().run(async |simulation| -> Outcome {
+        let mut config = Config::default();
+        config.processes.hold_until_started = true;
+        let cluster = cluster_with(&simulation, 2, config).await?;
+        let (sender, receiver) = (cluster.node(0), cluster.node(1));
+        let log = Arc::new(Mutex::new(Vec::new()));
+        let written = Arc::clone(&log);
+        receiver.register_function("set", move |(number, _): (u32, Bytes)| {
+            written.lock().unwrap().push(number);
+            async { Ok::<_, ()>(()) }
+        })?;
+
+        let keyed = || CallOptions::default().key(7).timeout(MINUTE);
+        sender.rpc_cast(receiver.id(), "unknown", &(), keyed()).await?;
+        let padding = Bytes::from(vec![0; 1 << 20]);
+        for number in 0..70_u32 {
+            sender.rpc_cast(receiver.id(), "set", &(number, &padding), keyed()).await?;
+        }
+        pass(MINUTE).await;
+        assert_eq!(*log.lock().unwrap(), Vec::from_iter(0..70));
+        assert_eq!(losses(sender), [(LossCause::NoReceiver, 1)]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_follower_of_a_group_loses_nothing_when_it_is_dropped_or_its_node_stops() {
     Sweep::new(0..4).run(async |simulation| -> Outcome {
         let cluster = cluster(&simulation, 1).await?;
         let node = cluster.node(0);
@@ -177,7 +212,11 @@ fn a_follower_of_a_group_that_is_dropped_loses_nothing() {
             drop(follower);
             group.leave(member.id()).await?;
         }
-        pass(SECOND).await;
+
+        let _follower = group.follow().await?;
+        group.join(member.id()).await?;
+        drop(member);
+        node.shutdown().await;
         assert_eq!(losses(node), []);
         Ok(())
     });
