@@ -224,7 +224,7 @@ impl EarlyMail {
         }
         let is_behind = self.is_behind(&item);
         let queue = self.queues.entry(name.clone()).or_default();
-        if queue.is_closed && !(queue.is_registered && is_behind) {
+        if queue.is_closed && !is_behind {
             return Some(item);
         }
 
@@ -308,15 +308,20 @@ impl EarlyMail {
         }
     }
 
-    /// Whether a new item has the ordering key of one that is held.
+    /// Whether a new request to a registered function has the ordering key of one that is held.
     fn is_behind(&self, item: &Early) -> bool {
         item.job_key().is_some_and(|key| self.first_job(key).is_some())
+            && item.addressee().is_some_and(|name| self.is_registered(&name))
+    }
+
+    fn is_registered(&self, name: &Addressee) -> bool {
+        self.queues.get(name).is_some_and(|queue| queue.is_registered)
     }
 
     /// The oldest request with the key of an item that has left, if its function is registered.
     fn next_job(&self, item: &Early) -> Option<(u64, Addressee)> {
         let next = self.first_job(item.job_key()?);
-        next.filter(|(_, name)| self.queues.get(name).is_some_and(|queue| queue.is_registered))
+        next.filter(|(_, name)| self.is_registered(name))
     }
 
     fn first_job(&self, key: JobKey) -> Option<(u64, Addressee)> {

@@ -5,11 +5,12 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use partisan_sim::services::Sweep;
+use partisan_tokio::calls::{Failure, RequestError};
 use partisan_tokio::messaging::{Broadcast, Overflow};
 use partisan_tokio::operations::LossCause;
 use partisan_tokio::process::SpawnOptions;
 use partisan_tokio::settings::Config;
-use partisan_tokio::{CallOptions, Node, SendOptions};
+use partisan_tokio::{CallError, CallOptions, Node, SendOptions};
 
 use crate::support::{MINUTE, Outcome, SECOND, cluster, cluster_with, pass};
 
@@ -160,6 +161,15 @@ fn held_casts_to_several_functions_keep_the_order_of_their_key() {
         register("set")?;
         cast("set", 7, 4).await;
         cast("set", 8, 100).await;
+        if simulation.seed() == 1 {
+            // This node holds no call to an unknown function, which would block the key.
+            let unknown =
+                sender.rpc::<_, ()>(receiver.id(), "gone", &(), CallOptions::default().key(7));
+            assert!(matches!(
+                unknown.await,
+                Err(RequestError::Call(CallError::Failed(Failure::NoFunction)))
+            ));
+        }
         let options = CallOptions::default().key(7).timeout(MINUTE);
         let call = sender.rpc::<u32, ()>(receiver.id(), "set", &5, options);
         let (reply, registered) = tokio::join!(biased; call, async {
