@@ -48,6 +48,7 @@ async fn over_tcp_with_two_threads() {
         let mut cluster = TokioNodes::start(DriverConfig::default(), &journal).await.unwrap();
         let program = Program::draw(seed);
         let outcome = program.run(&mut cluster, &journal).await;
+        cluster.stop().await;
         outcome.unwrap_or_else(|error| panic!("seed {seed}: {error}\n{program:?}"));
     };
     for seeds in Vec::from_iter(tier::seeds(0..60)).chunks(4) {

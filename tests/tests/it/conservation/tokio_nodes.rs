@@ -67,6 +67,13 @@ impl TokioNodes {
         Ok(cluster)
     }
 
+    /// Stops the nodes, which their own processes would keep running.
+    pub(super) async fn stop(self) {
+        for node in &self.nodes {
+            node.abort().await;
+        }
+    }
+
     async fn subscribe(&mut self, node: usize) -> Outcome {
         let topic =
             self.topics[node].subscribe_with(WhenFull::Wait, SpawnOptions::default()).await?;
